@@ -9,10 +9,10 @@ const SECRET: [&str; 4] =
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let mut interface = protox::compile(FILES, ["proto"])?;
+    let mut descriptors = protox::compile(FILES, ["proto"])?;
     // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A generated method would encode each
     // response as a whole (Range, Watch), and wait for the end of the request stream (Put).
-    for file in &mut interface.file {
+    for file in &mut descriptors.file {
         file.source_code_info = None; // it refers to methods by position, which the removals shift
         file.service.retain(|service| service.name() != "Watch");
         file.service
@@ -24,6 +24,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .build_client(false)
         .bytes(".")
         .skip_debug(secret)
-        .compile_fds(interface)?;
+        .compile_fds(descriptors)?;
     Ok(())
 }

@@ -29,16 +29,18 @@ pub(crate) async fn write(
     is_local: bool,
     options: &Options,
 ) -> Result<(), Failure> {
-    let place = target::place(file, overwrite)?;
-    let unwritten = |error: io::Error| format!("the backup cannot be written to {}: {error}", file.display());
+    let destination = target::resolve(file, overwrite)?;
+    let write_error =
+        |error: io::Error| format!("the backup cannot be written to {}: {error}", file.display());
     // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
-    let interrupted = interruption().map_err(|error| format!("no signals: {error}"))?;
-    let (unfinished, part) = target::beside(&place).map_err(unwritten)?;
+    let interrupted =
+        interruption().map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
+    let (unfinished, part) = target::create_temporary(&destination).map_err(write_error)?;
     let bar = spinner("the node takes a snapshot");
     let (to, from) = duplex(paced::PIECE_BYTES);
-    let to = Shown { inner: to, bar: bar.clone() };
+    let to = WithProgress { inner: to, bar: bar.clone() };
     let begun = |info: &BackupInfo| {
-        bar.set_style(of_bytes());
+        bar.set_style(bytes_style());
         bar.set_length(info.state_bytes);
         bar.reset();
     };
@@ -46,7 +48,7 @@ pub(crate) async fn write(
         let storing = paced::store(from, File::from_std(unfinished));
         let (info, stored) = join(admin.backup_with(to, is_local, begun), storing).await;
         // Report a disk error first, because the client sees it only as a broken pipe.
-        stored.map_err(unwritten)?;
+        stored.map_err(write_error)?;
         info.map_err(|error| match error {
             Error::NoLeader { removed: None, .. } if !is_local => {
                 format!("{error}; --local backs up without a leader, and may lack the last writes")
@@ -59,13 +61,13 @@ pub(crate) async fn write(
         () = interrupted => return Err("interrupted; there is no backup".to_owned().into()),
     };
     // Check again: a file may have appeared at the destination meanwhile.
-    let place = target::place(file, overwrite)?;
-    part.persist(&place).map_err(|error| unwritten(error.error))?;
-    if let Ok(folder) = File::open(target::folder(&place)).await {
+    let destination = target::resolve(file, overwrite)?;
+    part.persist(&destination).map_err(|error| write_error(error.error))?;
+    if let Ok(directory) = File::open(target::directory(&destination)).await {
         // Makes the rename durable, if the file system and the directory's permissions allow it. The backup is in place in any case.
-        let _ = folder.sync_all().await;
+        let _ = directory.sync_all().await;
     }
-    show(&info, (file, options.group), options).map_err(Failure::after_change)
+    show(&info, file, options.group, options).map_err(Failure::after_change)
 }
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
@@ -83,18 +85,18 @@ fn interruption() -> io::Result<impl Future<Output = ()>> {
 
 /// Verifies a backup file by reading it completely, and prints its metadata.
 pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), String> {
-    show(&read(&mut open(file).await?, file).await?, (file, None), options)
+    show(&read(&mut open(file).await?, file).await?, file, None, options)
 }
 
-async fn read(from: &mut Shown<File>, file: &Path) -> Result<BackupInfo, String> {
+async fn read(from: &mut WithProgress<File>, file: &Path) -> Result<BackupInfo, String> {
     BackupInfo::read(from).await.map_err(|error| format!("{}: {error}", file.display()))
 }
 
-async fn open(file: &Path) -> Result<Shown<File>, String> {
-    let unread = |error| format!("{} cannot be read: {error}", file.display());
-    let inner = File::open(file).await.map_err(unread)?;
-    let bytes = inner.metadata().await.map_err(unread)?.len();
-    Ok(Shown { inner, bar: bar(bytes) })
+async fn open(file: &Path) -> Result<WithProgress<File>, String> {
+    let read_error = |error| format!("{} cannot be read: {error}", file.display());
+    let inner = File::open(file).await.map_err(read_error)?;
+    let bytes = inner.metadata().await.map_err(read_error)?.len();
+    Ok(WithProgress { inner, bar: bar(bytes) })
 }
 
 /// Sends the backup to each of `nodes`, which must be waiting for a restore.
@@ -127,10 +129,10 @@ pub(crate) async fn restore(
         }
         left = others;
     }
-    show(&info, (file, None), options).map_err(Failure::after_change)
+    show(&info, file, None, options).map_err(Failure::after_change)
 }
 
-async fn send(from: &mut Shown<File>, node: &AdminClient) -> Result<(), Failure> {
+async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), Failure> {
     from.inner.rewind().await.map_err(|error| format!("the backup cannot be read again: {error}"))?;
     from.bar.reset();
     node.restore(from).await.map_err(Failure::of_change)
@@ -138,20 +140,20 @@ async fn send(from: &mut Shown<File>, node: &AdminClient) -> Result<(), Failure>
 
 /// Checks that every node waits for a backup, so that no node restores while another cannot. Retries while new nodes open their ports.
 async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
-    let (bar, until) = (spinner("the nodes open their ports"), Instant::now() + START_MAX);
-    let answers = nodes.iter().map(async |(_, node)| {
+    let (bar, until) = (spinner("the nodes open their ports"), Instant::now() + STARTUP_TIMEOUT);
+    let responses = nodes.iter().map(async |(_, node)| {
         loop {
             match node.awaits_backup().await {
                 Err(error) if error.is_unreachable() && Instant::now() < until => sleep(TICK).await,
-                answer => return answer,
+                response => return response,
             }
         }
     });
-    let answers = join_all(answers).await;
+    let responses = join_all(responses).await;
     bar.finish_and_clear();
     let (mut waiting, mut running, mut problems) = (Vec::new(), Vec::new(), Vec::new());
-    for ((endpoint, _), answer) in nodes.iter().zip(answers) {
-        match answer {
+    for ((endpoint, _), response) in nodes.iter().zip(responses) {
+        match response {
             Ok(true) => waiting.push(*endpoint),
             Ok(false) => running.push(*endpoint),
             Err(error) if error.is_unreachable() => problems.push(format!(
@@ -186,7 +188,7 @@ fn command(file: &Path, endpoints: &str) -> String {
 }
 
 /// Prints a backup's metadata. A backup does not record its group, so `group` is known only when the backup is taken.
-fn show(info: &BackupInfo, (file, group): (&Path, Option<u32>), options: &Options) -> Result<(), String> {
+fn show(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Options) -> Result<(), String> {
     let file = file.display().to_string();
     if !options.json {
         let lines: Vec<_> = info.to_string().lines().map(printable).collect();
@@ -211,7 +213,7 @@ fn show(info: &BackupInfo, (file, group): (&Path, Option<u32>), options: &Option
 /// Interval between spinner updates, and between retries to reach a node.
 const TICK: Duration = Duration::from_millis(100);
 /// Timeout for a newly started node to open its port.
-const START_MAX: Duration = Duration::from_secs(10);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn spinner(message: &'static str) -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_message(message);
@@ -220,28 +222,28 @@ fn spinner(message: &'static str) -> ProgressBar {
 }
 
 fn bar(bytes: u64) -> ProgressBar {
-    ProgressBar::new(bytes).with_style(of_bytes())
+    ProgressBar::new(bytes).with_style(bytes_style())
 }
 
-fn of_bytes() -> ProgressStyle {
+fn bytes_style() -> ProgressStyle {
     let style =
         ProgressStyle::with_template("{wide_bar} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left");
     style.unwrap_or_else(|_| ProgressStyle::default_bar())
 }
 
 /// A reader or writer that counts its bytes on a progress bar.
-struct Shown<T> {
+struct WithProgress<T> {
     inner: T,
     bar: ProgressBar,
 }
 
-impl<T> Drop for Shown<T> {
+impl<T> Drop for WithProgress<T> {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Shown<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for WithProgress<T> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -254,7 +256,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Shown<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Shown<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for WithProgress<T> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.inner).poll_write(cx, bytes);

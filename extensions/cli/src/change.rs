@@ -13,7 +13,7 @@ use crate::print;
 use crate::text::{number, printable};
 
 /// Interval at which the progress of a catching-up node is polled.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Executes the change that `options.command` requests, and prints the result.
 pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), Failure> {
@@ -23,25 +23,28 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
             if *learner {
                 format!("Node {id} is a learner.")
             } else {
-                let promoted = catching_up(admin, *id, admin.promote(*id)).await;
+                let promoted = with_catch_up_progress(admin, *id, admin.promote(*id)).await;
                 promoted.map_err(|error| {
                     let vote = if error.may_have_happened() { "may have" } else { "has" };
                     Failure::after_change(format!(
-                        "node {id} is a learner, and {vote} no vote: {error}; once that is mended, `{} promote {id}`", options.program()
+                        "node {id} is a learner, and {vote} no vote: {error}; once that is fixed, `{} promote {id}`", options.program()
                     ))
                 })?;
                 format!("Node {id} is a member with a vote.")
             }
         }
         Command::Promote { id } => {
-            catching_up(admin, *id, admin.promote(*id)).await.map_err(Failure::of_change)?;
+            with_catch_up_progress(admin, *id, admin.promote(*id)).await.map_err(Failure::of_change)?;
             format!("Node {id} has a vote.")
         }
         Command::Remove { id, force } => {
             let members = admin.members().await.map_err(|error| {
                 format!("nothing was changed, because the members cannot be read: {error}")
             })?;
-            confirm(after_removal(&members, *id, *force, &out_of_reach(admin).await).as_deref(), options)?;
+            confirm(
+                removal_warning(&members, *id, *force, &unreachable_nodes(admin).await).as_deref(),
+                options,
+            )?;
             let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
             removed.map_err(Failure::of_change)?;
             // The node's host may run other groups, so it must not be shut down.
@@ -71,7 +74,7 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
 }
 
 /// Returns the nodes that the leader cannot reach.
-async fn out_of_reach(admin: &AdminClient) -> Vec<NodeId> {
+async fn unreachable_nodes(admin: &AdminClient) -> Vec<NodeId> {
     let statuses = admin.statuses().await;
     let leader = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
     let leader = leader.filter(|status| status.role == Role::Leader).max_by_key(|status| status.generation);
@@ -80,20 +83,28 @@ async fn out_of_reach(admin: &AdminClient) -> Vec<NodeId> {
 }
 
 /// Returns a warning to confirm if the removal is forced, or if afterwards 1 more failure would make the cluster unavailable.
-fn after_removal(members: &Membership, id: NodeId, forced: bool, out_of_reach: &[NodeId]) -> Option<String> {
+fn removal_warning(
+    members: &Membership,
+    id: NodeId,
+    forced: bool,
+    unreachable_nodes: &[NodeId],
+) -> Option<String> {
     let left: Vec<&NodeId> = members.voters().iter().filter(|voter| **voter != id).collect();
     if !members.is_voter(id) || left.is_empty() {
         return None; // the cluster refuses to remove its last voter
     }
-    let (count, answer) = (left.len(), left.iter().filter(|voter| !out_of_reach.contains(voter)).count());
+    let (count, reachable) =
+        (left.len(), left.iter().filter(|voter| !unreachable_nodes.contains(voter)).count());
     if forced {
         return Some(format!(
             "Until a majority of the {count} remaining voters answers, the cluster will serve nothing."
         ));
     }
     let majority = count / 2 + 1;
-    (answer <= majority).then(|| {
-        format!("{answer} of the {count} remaining voters answer: the next failure of one stops the cluster.")
+    (reachable <= majority).then(|| {
+        format!(
+            "{reachable} of the {count} remaining voters answer: the next failure of one stops the cluster."
+        )
     })
 }
 
@@ -112,7 +123,7 @@ fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
 }
 
 /// Awaits `change`, and meanwhile shows the replication progress of node `id` on the terminal.
-async fn catching_up(
+async fn with_catch_up_progress(
     admin: &AdminClient,
     id: NodeId,
     change: impl Future<Output = Result<(), Error>>,
@@ -122,9 +133,9 @@ async fn catching_up(
         bar.set_style(style);
     }
     bar.set_prefix(id.to_string());
-    let look = async {
+    let poll_progress = async {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
             for (_, status) in admin.statuses().await {
                 let Ok(status) = status else { continue };
                 let Some(peer) = status.peers.iter().find(|peer| peer.peer == id) else { continue };
@@ -137,7 +148,7 @@ async fn catching_up(
     };
     let changed = tokio::select! {
         changed = change => changed,
-        () = look => Ok(()),
+        () = poll_progress => Ok(()),
     };
     bar.finish_and_clear();
     changed
@@ -148,16 +159,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_asks_where_the_next_failure_would_stop_the_cluster() {
+    fn removal_leaving_no_fault_tolerance_needs_confirmation() {
         let members = |count: u64| Membership::of_voters((1..=count).map(NodeId)).unwrap();
         let asks = |count, forced, down: &[u64]| {
             let down: Vec<NodeId> = down.iter().copied().map(NodeId).collect();
-            after_removal(&members(count), NodeId(1), forced, &down).is_some()
+            removal_warning(&members(count), NodeId(1), forced, &down).is_some()
         };
         assert_eq!([1, 2, 3, 4, 5].map(|count| asks(count, false, &[])), [false, true, true, false, false]);
         assert_eq!([4, 5, 6].map(|count| asks(count, false, &[2])), [true, true, false]);
         assert_eq!([1, 2, 3].map(|count| asks(count, true, &[])), [false, true, true]);
         let learner = Membership::new([1, 2, 3].map(NodeId), [], [NodeId(4)]).unwrap();
-        assert_eq!(after_removal(&learner, NodeId(4), true, &[]), None);
+        assert_eq!(removal_warning(&learner, NodeId(4), true, &[]), None);
     }
 }

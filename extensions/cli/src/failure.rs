@@ -25,7 +25,7 @@ impl Failure {
     }
 
     /// Prints the failure to standard error, as 1 line of JSON or as text.
-    pub(crate) fn complain(&self, is_json: bool) {
+    pub(crate) fn report(&self, is_json: bool) {
         if is_json {
             eprintln!("{}", json!({ "error": self.text, "may_have_happened": self.may_have_happened }));
         } else {

@@ -7,31 +7,32 @@ use serde_json::{Value, json};
 
 use crate::options::Options;
 use crate::print;
-use crate::status::said;
+use crate::status::endpoint_error;
 use crate::text::{number, printable, table};
 
 /// An endpoint, and the groups that it reported.
-type Listed<'a> = (&'a str, Result<Vec<GroupStatus>, Error>);
+type HostGroups<'a> = (&'a str, Result<Vec<GroupStatus>, Error>);
 
 /// Prints the groups. Fails if no host responded.
-pub(crate) fn show(hosts: &[Listed<'_>], options: &Options) -> Result<(), String> {
-    let silent =
-        hosts.iter().filter_map(|(endpoint, list)| Some(said(endpoint, &list.as_ref().err()?.to_string())));
-    let silent: Vec<String> = silent.collect();
+pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), String> {
+    let errors = hosts
+        .iter()
+        .filter_map(|(endpoint, list)| Some(endpoint_error(endpoint, &list.as_ref().err()?.to_string())));
+    let errors: Vec<String> = errors.collect();
     if options.json {
         print(&format!("{}\n", hosts.iter().map(host_json).collect::<Value>()))?;
     }
-    if silent.len() == hosts.len() {
-        return Err(silent.join("\n"));
+    if errors.len() == hosts.len() {
+        return Err(errors.join("\n"));
     }
     if options.json {
         return Ok(());
     }
     let mut text = list(hosts);
-    if !silent.is_empty() {
+    if !errors.is_empty() {
         text.push('\n');
     }
-    silent.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
+    errors.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
     print(&text)
 }
 
@@ -41,16 +42,16 @@ fn role(status: &GroupStatus) -> &'static str {
 }
 
 /// Returns a table with a row per group and a column per responding host. Leader, term and index come from the most up-to-date replica.
-fn list(hosts: &[Listed<'_>]) -> String {
-    let answered: Vec<_> =
+fn list(hosts: &[HostGroups<'_>]) -> String {
+    let responses: Vec<_> =
         hosts.iter().filter_map(|(endpoint, list)| Some((*endpoint, list.as_ref().ok()?))).collect();
     let mut groups: BTreeMap<GroupId, Vec<Option<&GroupStatus>>> = BTreeMap::new();
-    for (column, (_, list)) in answered.iter().enumerate() {
+    for (column, (_, list)) in responses.iter().enumerate() {
         for status in *list {
-            groups.entry(status.group).or_insert_with(|| vec![None; answered.len()])[column] = Some(status);
+            groups.entry(status.group).or_insert_with(|| vec![None; responses.len()])[column] = Some(status);
         }
     }
-    let endpoints = answered.iter().map(|(endpoint, _)| *endpoint);
+    let endpoints = responses.iter().map(|(endpoint, _)| *endpoint);
     let heading = ["GROUP"].into_iter().chain(endpoints).chain(["LEADER", "TERM", "APPLIED"]);
     let mut rows = vec![heading.map(printable).collect::<Vec<_>>()];
     for (group, replicas) in groups {
@@ -66,10 +67,10 @@ fn list(hosts: &[Listed<'_>]) -> String {
         let cells = [Some(group.to_string())].into_iter().chain(roles).chain(figures);
         rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect());
     }
-    table(&rows, 1 + answered.len())
+    table(&rows, 1 + responses.len())
 }
 
-fn host_json((endpoint, list): &Listed<'_>) -> Value {
+fn host_json((endpoint, list): &HostGroups<'_>) -> Value {
     let group = |status: &GroupStatus| {
         json!({
             "group": status.group.0,

@@ -23,33 +23,32 @@ use failure::Failure;
 use options::{Command, Options};
 
 /// Refresh interval of `watch`.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The escape sequence that clears the terminal and moves the cursor to the top.
 const CLEAR: &str = "\x1b[2J\x1b[H";
 /// clap's exit code for an invalid command line.
-const MISUSED: u8 = 2;
+const USAGE_EXIT_CODE: u8 = 2;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let options = match Options::try_parse() {
         Ok(options) => options,
         Err(error) if error.use_stderr() && std::env::args_os().any(|word| word == "--json") => {
-            Failure::from(error.to_string().trim_start_matches("error: ").trim_end().to_owned())
-                .complain(true);
-            return ExitCode::from(MISUSED);
+            Failure::from(error.to_string().trim_start_matches("error: ").trim_end().to_owned()).report(true);
+            return ExitCode::from(USAGE_EXIT_CODE);
         }
         Err(error) => error.exit(),
     };
     if let Command::Log(command) = &options.command {
         if options.json {
-            return command.run_with(|error| Failure::from(error.to_string()).complain(true));
+            return command.run_with(|error| Failure::from(error.to_string()).report(true));
         }
         return command.run("quorate log");
     }
     match run(&options).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            failure.complain(options.json);
+            failure.report(options.json);
             ExitCode::FAILURE
         }
     }
@@ -64,6 +63,7 @@ fn print(text: &str) -> Result<(), String> {
     }
 }
 
+/// Executes every command except `log`.
 async fn run(options: &Options) -> Result<(), Failure> {
     if let Command::Completions { shell } = options.command {
         let mut completions = Vec::new();
@@ -74,7 +74,8 @@ async fn run(options: &Options) -> Result<(), Failure> {
         return Ok(backup::check(file, options).await?);
     }
     let credentials = options.credentials.read()?;
-    let endpoints = options.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|one| !one.is_empty());
+    let endpoints =
+        options.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
     let endpoints: Vec<&str> = endpoints.collect();
     if endpoints.is_empty() {
         return Err("no node is given; name some with --endpoint HOST:PORT".to_owned().into());
@@ -89,17 +90,17 @@ async fn run(options: &Options) -> Result<(), Failure> {
         Command::Status | Command::Watch => {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
             if options.command == Command::Status {
-                return Ok(status::show(&status::look(&nodes).await, options)?);
+                return Ok(status::show(&status::query(&nodes).await, options)?);
             }
             loop {
-                let seen = status::look(&nodes).await;
+                let reports = status::query(&nodes).await;
                 if !options.json && io::stdout().is_terminal() {
                     print(CLEAR)?;
                 }
-                if let Err(problem) = status::show(&seen, options) {
-                    Failure::from(problem).complain(options.json);
+                if let Err(problem) = status::show(&reports, options) {
+                    Failure::from(problem).report(options.json);
                 }
-                tokio::time::sleep(WATCH_EVERY).await;
+                tokio::time::sleep(WATCH_INTERVAL).await;
             }
         }
         Command::Groups => Ok(groups::show(&admin.groups().await, options)?),

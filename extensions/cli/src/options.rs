@@ -168,12 +168,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn clap_definition_is_consistent() {
         Options::command().debug_assert();
     }
 
     #[test]
-    fn the_remedies_of_the_status_are_commands() {
+    fn status_remedies_parse_as_commands() {
         let address = ["quorate", "address", "3", "10.0.0.3:7000"];
         let parsed = Options::try_parse_from(address).unwrap().command;
         assert_eq!(parsed, Command::Address { id: NodeId(3), address: "10.0.0.3:7000".to_owned() });

@@ -20,7 +20,7 @@ pub(crate) async fn store(from: impl AsyncRead + Unpin, mut to: File) -> io::Res
 #[cfg(test)]
 mod tests {
     #[tokio::test]
-    async fn a_file_of_several_syncs_is_whole() {
+    async fn store_across_several_syncs_writes_all_bytes() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let bytes = b"no power of two".repeat(super::SYNC_BYTES as usize / 7);
         super::store(&bytes[..], file.reopen().unwrap().into()).await.unwrap();

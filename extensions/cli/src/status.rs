@@ -17,7 +17,7 @@ use crate::text::{number, printable, table};
 const WARNINGS_MAX: usize = 5;
 
 /// The result of querying 1 endpoint.
-pub(crate) struct Seen<'a> {
+pub(crate) struct NodeReport<'a> {
     endpoint: &'a str,
     status: Result<Status, Error>,
     cluster_id: Option<ClusterId>,
@@ -26,17 +26,17 @@ pub(crate) struct Seen<'a> {
 }
 
 /// Timeout of the linearizable read. A node that exceeds it counts as not ready.
-const READ_MAX: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries each node's status, cluster ID and readiness.
-pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a>> {
-    let look = nodes.iter().map(async |(endpoint, node)| {
+pub(crate) async fn query<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<NodeReport<'a>> {
+    let query = nodes.iter().map(async |(endpoint, node)| {
         let begun = Instant::now();
-        let read = async { (timeout(READ_MAX, node.members()).await, begun.elapsed()) };
+        let read = async { (timeout(READ_TIMEOUT, node.members()).await, begun.elapsed()) };
         let (mut statuses, mut ids, (read, took)) = join3(node.statuses(), node.cluster_ids(), read).await;
         let cluster_id = ids.pop().and_then(|(_, id)| id.ok().flatten());
-        let silent = || Err(Error::Refused { reason: "it has no status".to_owned() });
-        let status = statuses.pop().map_or_else(silent, |(_, status)| status);
+        let missing = || Err(Error::Refused { reason: "it has no status".to_owned() });
+        let status = statuses.pop().map_or_else(missing, |(_, status)| status);
         let why = status.as_ref().ok().and_then(|status| {
             let stopped = || Some(format!("the node has stopped: {}", status.stopped.as_ref()?));
             status.why_no_leader().or_else(stopped)
@@ -44,18 +44,18 @@ pub(crate) async fn look<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<Seen<'a
         let readiness = match read {
             Ok(Ok(_)) => Ok(took),
             Ok(Err(error)) => Err(why.unwrap_or_else(|| error.to_string())),
-            Err(_) => Err(why.unwrap_or_else(|| format!("a read takes longer than {READ_MAX:?}"))),
+            Err(_) => Err(why.unwrap_or_else(|| format!("a read takes longer than {READ_TIMEOUT:?}"))),
         };
-        Seen { endpoint, status, cluster_id, readiness }
+        NodeReport { endpoint, status, cluster_id, readiness }
     });
-    join_all(look).await
+    join_all(query).await
 }
 
 /// Prints the status of the cluster. Fails if no node is ready.
-pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
+pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), String> {
     if options.json {
         let config = StatusPageConfig::default().admin_command(Some(options.program()));
-        let node = |Seen { endpoint, status, cluster_id, readiness }: &Seen<'_>| match status {
+        let node = |NodeReport { endpoint, status, cluster_id, readiness }: &NodeReport<'_>| match status {
             Ok(status) => {
                 let report = Report::new(options.cluster.clone(), status, readiness.clone(), &config)
                     .with_cluster_id(*cluster_id);
@@ -65,22 +65,23 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
         };
         print(&format!(
             "{}\n",
-            seen.iter().map(node).map(|node| options.json_in_group(node)).collect::<serde_json::Value>()
+            reports.iter().map(node).map(|node| options.json_in_group(node)).collect::<serde_json::Value>()
         ))?;
     }
-    let silent =
-        seen.iter().filter_map(|seen| Some(said(seen.endpoint, &seen.status.as_ref().err()?.to_string())));
-    let silent: Vec<String> = silent.collect();
-    let mut answered: Vec<_> =
-        seen.iter().filter_map(|seen| Some((seen.status.as_ref().ok()?, &seen.readiness))).collect();
-    answered.sort_by_key(|(status, readiness)| Reverse(knows(status, readiness.is_ok())));
-    let Some((_, readiness)) = answered.first() else { return Err(silent.join("\n")) };
+    let errors = reports
+        .iter()
+        .filter_map(|node| Some(endpoint_error(node.endpoint, &node.status.as_ref().err()?.to_string())));
+    let errors: Vec<String> = errors.collect();
+    let mut responses: Vec<_> =
+        reports.iter().filter_map(|node| Some((node.status.as_ref().ok()?, &node.readiness))).collect();
+    responses.sort_by_key(|(status, readiness)| Reverse(authority_rank(status, readiness.is_ok())));
+    let Some((_, readiness)) = responses.first() else { return Err(errors.join("\n")) };
     if !options.json {
-        let mut text = options.text_in_group(&describe(&answered, cluster_ids(seen), &options.program()));
-        if !silent.is_empty() {
+        let mut text = options.text_in_group(&describe(&responses, cluster_ids(reports), &options.program()));
+        if !errors.is_empty() {
             text.push('\n');
         }
-        silent.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
+        errors.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
         print(&text)?;
     }
     let whole = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
@@ -88,10 +89,10 @@ pub(crate) fn show(seen: &[Seen<'_>], options: &Options) -> Result<(), String> {
 }
 
 /// Formats the cluster IDs that the nodes reported. If the IDs differ, each ID is followed by its endpoints.
-fn cluster_ids(seen: &[Seen<'_>]) -> Option<String> {
+fn cluster_ids(reports: &[NodeReport<'_>]) -> Option<String> {
     let mut endpoints: BTreeMap<ClusterId, Vec<&str>> = BTreeMap::new();
-    for seen in seen {
-        seen.cluster_id.into_iter().for_each(|id| endpoints.entry(id).or_default().push(seen.endpoint));
+    for node in reports {
+        node.cluster_id.into_iter().for_each(|id| endpoints.entry(id).or_default().push(node.endpoint));
     }
     let lines = endpoints.iter().map(|(id, at)| match endpoints.len() {
         1 => format!("Cluster ID {id}"),
@@ -105,25 +106,25 @@ fn cluster_ids(seen: &[Seen<'_>]) -> Option<String> {
 }
 
 /// Formats an endpoint's error, prefixed with the endpoint unless the error names it already.
-pub(crate) fn said(endpoint: &str, error: &str) -> String {
+pub(crate) fn endpoint_error(endpoint: &str, error: &str) -> String {
     let error = error.strip_suffix("; it did not happen").unwrap_or(error);
     if error.contains(endpoint) { error.to_owned() } else { format!("{endpoint}: {error}") }
 }
 
 /// Returns a sort key for how authoritative a node's status is: by readiness, leadership, term and commit index.
-fn knows(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
+fn authority_rank(status: &Status, serves: bool) -> (bool, bool, u64, u64) {
     (serves, status.role == Role::Leader, status.generation.round, status.commit.0)
 }
 
 /// Formats the cluster as the first node in `responses` sees it, and the problems of all nodes. Remedies start with `program`.
 fn describe(
-    answered: &[(&Status, &Result<Duration, String>)],
+    responses: &[(&Status, &Result<Duration, String>)],
     cluster_ids: Option<String>,
     program: &str,
 ) -> String {
-    let Some((best, _)) = answered.first() else { return String::new() };
+    let Some((best, _)) = responses.first() else { return String::new() };
     let (mut found, mut known) = (Vec::new(), BTreeSet::new());
-    for (status, readiness) in answered {
+    for (status, readiness) in responses {
         for mut problem in problems(status, readiness, Some(program)) {
             if known.insert(problem.text.clone()) {
                 if status.node != best.node {
@@ -154,7 +155,7 @@ fn warnings(status: &Status) -> Option<String> {
     let earlier = status.notes.len().saturating_sub(WARNINGS_MAX);
     let more = if earlier > 0 { format!(" ({earlier} more with --json)") } else { String::new() };
     let mut text = format!("Warnings of node {}, the newest last{more}:\n", status.node);
-    status.notes[earlier..].iter().for_each(|note| text.extend(["  ", &printable(note), "\n"]));
+    status.notes[earlier..].iter().for_each(|warning| text.extend(["  ", &printable(warning), "\n"]));
     (!status.notes.is_empty()).then_some(text)
 }
 

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
 /// Resolves symbolic links in `file`. Rejects an existing destination, unless it is a regular file and `overwrite` is true.
-pub(crate) fn place(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
+pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
     let path = file.display();
     match file.canonicalize() {
-        Ok(place) if !place.is_file() => {
+        Ok(destination) if !destination.is_file() => {
             Err(format!("{path} is there already, and no regular file; name another one"))
         }
         Ok(_) if !overwrite => {
             Err(format!("{path} is there already; name another file, or replace it with --overwrite"))
         }
-        Ok(place) => Ok(place),
+        Ok(destination) => Ok(destination),
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(format!("{path} cannot be examined: {error}"))
         }
@@ -27,14 +27,14 @@ pub(crate) fn place(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
 }
 
 /// Creates an empty temporary file beside `destination`, with mode 0600 because a state can hold secrets. It is removed unless persisted.
-pub(crate) fn beside(place: &Path) -> io::Result<(std::fs::File, TempPath)> {
-    let mut prefix = place.file_name().unwrap_or_default().to_owned();
+pub(crate) fn create_temporary(destination: &Path) -> io::Result<(std::fs::File, TempPath)> {
+    let mut prefix = destination.file_name().unwrap_or_default().to_owned();
     prefix.push(".part-");
     // The name is random: a killed process may have left a file behind, and in a container every run has the same process ID.
-    Ok(tempfile::Builder::new().prefix(&prefix).tempfile_in(folder(place))?.into_parts())
+    Ok(tempfile::Builder::new().prefix(&prefix).tempfile_in(directory(destination))?.into_parts())
 }
 
 /// Returns the directory that contains `destination`.
-pub(crate) fn folder(place: &Path) -> &Path {
-    place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+pub(crate) fn directory(destination: &Path) -> &Path {
+    destination.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

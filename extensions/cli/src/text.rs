@@ -37,17 +37,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_obeys_no_text_of_others() {
+    fn printable_escapes_control_characters() {
         assert_eq!(printable("a\x1b[2J\u{9b}b\nc ü"), "a\\u{1b}[2J\\u{9b}b\\nc ü");
     }
 
     #[test]
-    fn numbers_have_commas() {
+    fn number_has_thousands_separators() {
         assert_eq!([0, 999, 1_000, 12_345_678].map(number), ["0", "999", "1,000", "12,345,678"]);
     }
 
     #[test]
-    fn columns_are_aligned() {
+    fn table_aligns_columns() {
         let rows = [["A", "LONG"], ["bc", "1"]].map(|row| row.map(str::to_owned).to_vec());
         assert_eq!(table(&rows, 1), "A   LONG\nbc     1\n");
     }

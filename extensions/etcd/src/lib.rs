@@ -29,44 +29,28 @@
 //!                 └─► Watch ◄──────────────────────────── Watches ◄────────────────┘
 //! ```
 //!
+//! The module `server` accepts connections and routes requests to `services`. These share a `member`, which wraps the node, and the
+//! framing and errors in `grpc`. `state` and `accounts` are the state machine, and `snapshot` converts it to and from etcd's file format.
+//!
 //! The store has etcd's semantics, so this crate only translates: messages into commands and queries, and errors into etcd's codes and
 //! texts, which clients compare exactly.
 
 mod accounts;
-mod auth;
-mod cluster;
-mod common_name;
-mod compaction;
+mod compat;
 mod config;
-mod health;
-mod http;
-mod kv;
-mod lease;
-mod lock;
-mod maintenance;
+mod grpc;
 mod member;
-mod outbox;
-mod passwords;
-mod pieces;
-mod queue;
 mod server;
+mod services;
 mod snapshot;
-mod standing;
 mod state;
-mod status;
-mod tally;
-mod threads;
-mod timekeeping;
-mod tls;
-mod watch;
-mod watch_scheduler;
 pub mod wire;
 
 pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
-pub use compaction::Retention;
+#[doc(hidden)]
+pub use compat::Offer;
 pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
-pub use server::{Offer, Server};
+pub use server::{PortServices, Retention, Server, Tls};
 pub use snapshot::snapshot_to_backup;
 pub use state::{Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot};
-pub use tls::Tls;

@@ -11,16 +11,16 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 
-use flags::{Asked, Settings};
+use flags::{Action, Settings};
 use tokio::runtime::Runtime;
 
 /// File descriptors that a member reserves for its log, its snapshots and its peers.
-const OWN_FILES: usize = 150;
+const RESERVED_FILES: usize = 150;
 /// Minimum connection limit of a port, however low the limit of open files is.
 const CONNECTIONS_MIN: usize = 16;
 
 fn main() -> ExitCode {
-    match asked() {
+    match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             eprintln!("quorate-etcd: {problem}");
@@ -29,33 +29,33 @@ fn main() -> ExitCode {
     }
 }
 
-fn asked() -> Result<(), String> {
+fn parse_and_run() -> Result<(), String> {
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
     });
     let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let (flags, mut members) = match Asked::read(arguments, environment)? {
+    let (flags, mut members) = match Action::read(arguments, environment)? {
         // A broken pipe, as with `head`, is not an error.
-        Asked::Text(text) => return io::stdout().write_all(text.as_bytes()).or(Ok(())),
-        Asked::Member(flags) => (flags.clone(), vec![Settings::of(&flags)?]),
-        Asked::Restore(file, flags) => {
+        Action::Text(text) => return io::stdout().write_all(text.as_bytes()).or(Ok(())),
+        Action::Member(flags) => (flags.clone(), vec![Settings::of(&flags)?]),
+        Action::Restore(file, flags) => {
             let settings = Settings::of(&flags)?;
             return runtime()?.block_on(restore::restore(&file, &settings));
         }
-        Asked::Local(flags) => (flags.clone(), Settings::local(&flags)?),
+        Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
     tracing_subscriber::fmt().with_writer(io::stderr).with_max_level(flags.log_level()?).init();
-    flags.notes.iter().for_each(|note| tracing::warn!("{note}"));
-    share_files(&mut members);
+    flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    limit_connections(&mut members);
     run_all(members)
 }
 
 /// Raises the limit of open files to its maximum, as etcd does, and limits client connections to the descriptors that the members do not need.
-fn share_files(members: &mut [Settings]) {
+fn limit_connections(members: &mut [Settings]) {
     let files = rlimit::increase_nofile_limit(u64::MAX).ok().and_then(|files| usize::try_from(files).ok());
     let of_member = files.unwrap_or(usize::MAX) / members.len().max(1);
     for member in members {
-        let of_port = of_member.saturating_sub(OWN_FILES) / member.ports.len().max(1);
+        let of_port = of_member.saturating_sub(RESERVED_FILES) / member.ports.len().max(1);
         member.server.connections_max = of_port.max(CONNECTIONS_MIN).min(member.server.connections_max);
     }
 }

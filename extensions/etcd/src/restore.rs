@@ -11,7 +11,7 @@ use quorate::{
 use quorate_etcd::{State, snapshot_to_backup};
 
 use crate::flags::{EngineChoice, Origin, Settings};
-use crate::run::{create_data_directory, remember};
+use crate::run::{create_data_directory, save_origin};
 
 /// Temporary file with the snapshot in quorate's backup format. Going through a file avoids holding the state in memory twice.
 const BACKUP: &str = "restoring";
@@ -26,41 +26,41 @@ pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
         return Err(format!("{data} exists already; choose another --data-dir, or remove it"));
     }
     create_data_directory(settings).map_err(|error| format!("{data}: {error}"))?;
-    if let Err(problem) = fill(file, settings).await {
+    if let Err(problem) = import_snapshot(file, settings).await {
         // A member would treat the partial directory as new, and start without keys.
         let _ = fs::remove_dir_all(&settings.data);
         return Err(problem);
     }
-    println!("{data} holds the data of {}; start it with the same flags", settings.told.name);
+    println!("{data} holds the data of {}; start it with the same flags", settings.announcement.name);
     Ok(())
 }
 
-async fn fill(file: &Path, settings: &Settings) -> Result<(), String> {
-    let (backup, shown) = (settings.data.join(BACKUP), file.display());
+async fn import_snapshot(file: &Path, settings: &Settings) -> Result<(), String> {
+    let (backup, path) = (settings.data.join(BACKUP), file.display());
     let of_backup = |error: io::Error| format!("{}: {error}", backup.display());
-    let snapshot = File::open(file).map_err(|error| format!("{shown}: {error}"))?;
+    let snapshot = File::open(file).map_err(|error| format!("{path}: {error}"))?;
     // The file contains password hashes.
     let out = File::options().write(true).create_new(true).mode(0o600).open(&backup).map_err(of_backup)?;
-    let notes =
+    let warnings =
         snapshot_to_backup(snapshot, &mut BufWriter::new(out)).map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => format!("{shown}: {error}"),
-            _ => format!("{shown} cannot be copied into {}: {error}", settings.data.display()),
+            io::ErrorKind::InvalidData => format!("{path}: {error}"),
+            _ => format!("{path} cannot be copied into {}: {error}", settings.data.display()),
         })?;
-    notes.iter().for_each(|note| eprintln!("quorate-etcd: {shown}: {note}"));
+    warnings.iter().for_each(|warning| eprintln!("quorate-etcd: {path}: {warning}"));
     let restored = match settings.engine {
-        EngineChoice::Raft => on::<Raft>(&backup, settings).await,
-        EngineChoice::MultiPaxos => on::<MultiPaxos>(&backup, settings).await,
-        EngineChoice::Paxos => on::<Paxos>(&backup, settings).await,
+        EngineChoice::Raft => restore_with::<Raft>(&backup, settings).await,
+        EngineChoice::MultiPaxos => restore_with::<MultiPaxos>(&backup, settings).await,
+        EngineChoice::Paxos => restore_with::<Paxos>(&backup, settings).await,
     };
-    restored.map_err(|problem| format!("{shown}: {problem}"))?;
+    restored.map_err(|problem| format!("{path}: {problem}"))?;
     fs::remove_file(&backup).map_err(of_backup)?;
-    remember(settings)
+    save_origin(settings)
 }
 
-async fn on<E: Engine>(backup: &Path, settings: &Settings) -> Result<(), String> {
+async fn restore_with<E: Engine>(backup: &Path, settings: &Settings) -> Result<(), String> {
     let open = || async { tokio::fs::File::open(backup).await.map_err(|error| error.to_string()) };
-    let sentence = |error: BackupError| error.to_string();
-    let former = BackupInfo::read(open().await?).await.map_err(sentence)?.cluster;
+    let message = |error: BackupError| error.to_string();
+    let former = BackupInfo::read(open().await?).await.map_err(message)?.cluster;
     let Origin { cluster, id, members, .. } = &settings.origin;
     if former.as_str() == cluster {
         return Err(format!(
@@ -71,5 +71,5 @@ async fn on<E: Engine>(backup: &Path, settings: &Settings) -> Result<(), String>
     let log = FileLog::open(settings.data.join("log")).map_err(|error| error.to_string())?;
     let backup = open().await?;
     let restored = restore_backup::<E, _>(former.as_str(), backup, &new, (*id, log), State::default()).await;
-    restored.map(drop).map_err(sentence)
+    restored.map(drop).map_err(message)
 }

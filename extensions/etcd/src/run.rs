@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, Secret, StartError, Tcp, TransportError};
-use quorate_etcd::{Offer, Server, State, Tls};
+use quorate_etcd::{PortServices, Server, State, Tls};
 use tokio::net::{TcpListener, lookup_host};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -19,9 +19,9 @@ use tokio::time::sleep;
 use crate::flags::{EngineChoice, Origin, Settings};
 
 /// Backoff after a failed attempt to publish this member's name and URLs.
-const INTRODUCED_AGAIN: Duration = Duration::from_millis(200);
+const ANNOUNCE_BACKOFF: Duration = Duration::from_millis(200);
 /// Interval at which the peer certificates are reloaded, so that renewals take effect.
-const RELOADED_EVERY: Duration = Duration::from_secs(10);
+const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The file in the data directory that stores the member's [`Origin`].
 const ORIGIN: &str = "origin.json";
 
@@ -30,30 +30,31 @@ const ORIGIN: &str = "origin.json";
 /// # Errors
 /// A message that says why the member could not start, or why it stopped.
 pub async fn run(settings: Settings) -> Result<(), String> {
-    let name = settings.told.name.clone();
-    let sentence = |error: &dyn Display| format!("member {name}: {error}");
+    let name = settings.announcement.name.clone();
+    let with_name = |error: &dyn Display| format!("member {name}: {error}");
     let tls =
         settings.tls.clone().map(|files| Tls::from_files(files.certificate, files.key, files.authority));
-    let tls = tls.transpose().map_err(|error| sentence(&error))?;
+    let tls = tls.transpose().map_err(|error| with_name(&error))?;
     let names_users = settings.tls.as_ref().is_some_and(|files| files.names_users);
     let tls = tls.map(|tls| if names_users { tls.name_users() } else { tls });
     let mut listeners = Vec::new();
     for port in &settings.ports {
         let tls = tls.clone().filter(|_| port.is_encrypted);
-        listeners.push((listen(&port.address).await?, port.offer, tls));
+        listeners.push((listen(&port.address).await?, port.services, tls));
     }
-    let origin = remembered(&settings)?;
-    let peers = Tcp::listen(place(&settings.peer_address).await?).await.map_err(|error| sentence(&error))?;
-    let secret = peer_secret(&settings, peers.local_addr()).map_err(|error| sentence(&error))?;
+    let origin = load_or_save_origin(&settings)?;
+    let peers =
+        Tcp::listen(resolve(&settings.peer_address).await?).await.map_err(|error| with_name(&error))?;
+    let secret = peer_secret(&settings, peers.local_addr()).map_err(|error| with_name(&error))?;
     let transport = peers.with_peers(origin.id, &origin.members);
     let transport = secret.into_iter().fold(transport, Tcp::with_secret);
-    let peer_tls = peer_tls(&settings).map_err(|error| sentence(&error))?;
+    let peer_tls = peer_tls(&settings).map_err(|error| with_name(&error))?;
     let transport = peer_tls.iter().fold(transport, Tcp::with_tls);
     let state = State::default();
     let watches = state.watches();
-    let node = assemble(&settings, &origin, state, transport).map_err(|error| sentence(&error))?;
+    let node = start_node(&settings, &origin, state, transport).map_err(|error| with_name(&error))?;
     let server =
-        Server::with_config(node.clone(), watches, &settings.server).map_err(|error| sentence(&error))?;
+        Server::with_config(node.clone(), watches, &settings.server).map_err(|error| with_name(&error))?;
     if let Some(tls) = peer_tls {
         tokio::spawn(node.supervise("the reloading of certificates", reload(tls)));
     }
@@ -61,36 +62,36 @@ pub async fn run(settings: Settings) -> Result<(), String> {
 
     let serve = async {
         let mut ports = JoinSet::new();
-        let mut open = |(listener, offer, tls)| {
+        let mut open = |(listener, services, tls)| {
             let server = server.clone();
-            let accepting = async move { server.accept_for(listener, offer, tls).await };
+            let accepting = async move { server.accept_for(listener, services, tls).await };
             ports.spawn(node.supervise("its client listener", accepting));
         };
         // Metrics ports open first, so that probes and dashboards work without a majority.
-        let (probed, asked): (Vec<_>, Vec<_>) =
-            listeners.into_iter().partition(|(_, offer, _)| *offer == Offer::Metrics);
-        probed.into_iter().for_each(&mut open);
-        while let Err(status) = server.introduce(settings.told.clone()).await {
-            tracing::debug!("the cluster does not work yet: {}", status.message());
+        let (metrics_ports, client_ports): (Vec<_>, Vec<_>) =
+            listeners.into_iter().partition(|(_, services, _)| *services == PortServices::Metrics);
+        metrics_ports.into_iter().for_each(&mut open);
+        while let Err(status) = server.announce(settings.announcement.clone()).await {
+            tracing::debug!("the cluster is not available yet: {}", status.message());
             if node.status().stopped.is_some() {
                 return;
             }
-            sleep(INTRODUCED_AGAIN).await;
+            sleep(ANNOUNCE_BACKOFF).await;
         }
         tracing::info!(
             "member {name} ({:x}) is ready to serve client requests at {}",
             origin.id.0,
-            settings.told.client_urls.join(", ")
+            settings.announcement.client_urls.join(", ")
         );
-        asked.into_iter().for_each(&mut open);
+        client_ports.into_iter().for_each(&mut open);
         while ports.join_next().await.is_some() {}
     };
-    let mut terminate = signal(SignalKind::terminate()).map_err(|error| sentence(&error))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| sentence(&error))?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(|error| with_name(&error))?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(|error| with_name(&error))?;
     let mut serve = pin!(serve);
     tokio::select! {
         // `serve` ends only when the node stops.
-        () = &mut serve => return Err(sentence(&node.status().stopped.unwrap_or_default())),
+        () = &mut serve => return Err(with_name(&node.status().stopped.unwrap_or_default())),
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
@@ -107,10 +108,10 @@ fn peer_tls(settings: &Settings) -> Result<Option<quorate::Tls>, TransportError>
 
 async fn reload(tls: quorate::Tls) {
     loop {
-        sleep(RELOADED_EVERY).await;
+        sleep(TLS_RELOAD_INTERVAL).await;
         if let Err(error) = tls.reload() {
             tracing::warn!(
-                "the certificates for members were not reloaded, so the earlier ones are used: {error}"
+                "the certificates for members were not reloaded, so the previous certificates are used: {error}"
             );
         }
     }
@@ -135,23 +136,23 @@ fn peer_secret(settings: &Settings, listens_at: SocketAddr) -> Result<Option<Sec
 }
 
 async fn listen(address: &str) -> Result<TcpListener, String> {
-    let bound = TcpListener::bind(place(address).await?).await;
+    let bound = TcpListener::bind(resolve(address).await?).await;
     bound.map_err(|error| format!("cannot serve clients at {address}: {error}"))
 }
 
 /// Resolves a listen address. Prefers IPv4, because clients that are given the name try its IPv4 address.
-async fn place(address: &str) -> Result<SocketAddr, String> {
+async fn resolve(address: &str) -> Result<SocketAddr, String> {
     let found = lookup_host(address).await.map_err(|error| format!("cannot find {address}: {error}"))?;
     found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{address} has no address"))
 }
 
 /// Loads the [`Origin`] that the first start saved, or saves it now. As in etcd, the `--initial-*` flags apply only to the first start.
-fn remembered(settings: &Settings) -> Result<Origin, String> {
+fn load_or_save_origin(settings: &Settings) -> Result<Origin, String> {
     let (data, file) = (&settings.data, settings.data.join(ORIGIN));
     let problem = |error: &dyn Display| format!("{}: {error}", file.display());
     if data.join("member").exists() {
         return Err(format!(
-            "{} holds the data of etcd itself, which is of another kind; choose another --data-dir",
+            "{} holds the data of etcd itself, which has another format; choose another --data-dir",
             data.display()
         ));
     }
@@ -159,7 +160,7 @@ fn remembered(settings: &Settings) -> Result<Origin, String> {
         // An empty file is all that an interrupted first start leaves behind.
         Ok(text) if !text.is_empty() => serde_json::from_slice(&text).map_err(|error| problem(&error)),
         _ => {
-            remember(settings)?;
+            save_origin(settings)?;
             Ok(settings.origin.clone())
         }
     }
@@ -169,7 +170,7 @@ fn remembered(settings: &Settings) -> Result<Origin, String> {
 ///
 /// # Errors
 /// If the directory cannot be written.
-pub fn remember(settings: &Settings) -> Result<(), String> {
+pub fn save_origin(settings: &Settings) -> Result<(), String> {
     let problem = |error: &dyn Display| format!("{}: {error}", settings.data.display());
     let text = serde_json::to_vec_pretty(&settings.origin).map_err(|error| problem(&error))?;
     create_data_directory(settings).map_err(|error| problem(&error))?;
@@ -186,7 +187,7 @@ pub fn create_data_directory(settings: &Settings) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(&settings.data)
 }
 
-fn assemble(
+fn start_node(
     settings: &Settings,
     origin: &Origin,
     state: State,
@@ -194,7 +195,7 @@ fn assemble(
 ) -> Result<Node<State>, StartError> {
     let members = origin.members.iter().map(|(id, _)| *id);
     let builder = Node::builder(origin.cluster.clone(), origin.id, members, state)
-        .config(settings.timing.clone())
+        .config(settings.node_config.clone())
         .storage(FileLog::open(settings.data.join("log"))?)
         .transport(transport);
     let builder = if origin.joins { builder.join() } else { builder };
@@ -208,13 +209,13 @@ fn assemble(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flags::Asked;
+    use crate::flags::Action;
 
     #[test]
-    fn the_port_of_members_is_not_left_open_beside_a_closed_one_for_clients() {
+    fn open_peer_port_with_client_certificates_is_rejected() {
         let secret = |flags: &str, at: &str| {
-            let Ok(Asked::Member(flags)) =
-                Asked::read(flags.split(' ').map(str::to_owned), std::iter::empty())
+            let Ok(Action::Member(flags)) =
+                Action::read(flags.split(' ').map(str::to_owned), std::iter::empty())
             else {
                 panic!("{flags}")
             };

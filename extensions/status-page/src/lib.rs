@@ -32,7 +32,7 @@ mod problems;
 mod report;
 mod respond;
 mod server;
-mod subject;
+mod source;
 #[cfg(test)]
 mod tests;
 

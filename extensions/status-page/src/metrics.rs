@@ -44,13 +44,14 @@ pub(crate) fn render(cluster: &str, status: &Status, config: &StatusPageConfig) 
     text
 }
 
+/// Appends a gauge with its samples, unless `text` already has a gauge of that name.
 fn family(text: &mut String, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
     let kind = format!("# TYPE {name} gauge\n");
     if text.contains(&kind) {
         return;
     }
-    for (place, (labels, value)) in samples.into_iter().enumerate() {
-        if place == 0 {
+    for (position, (labels, value)) in samples.into_iter().enumerate() {
+        if position == 0 {
             let _ = write!(text, "# HELP {name} {help}\n{kind}");
         }
         let _ = writeln!(text, "{name}{{{labels}}} {value}");

@@ -66,16 +66,16 @@ impl fmt::Debug for PagePassword {
 }
 
 /// Minimum interval between log lines about wrong passwords.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Checks the password of each request, and counts failed attempts.
 #[derive(Default)]
-pub(crate) struct Gate {
+pub(crate) struct Authenticator {
     /// The number of wrong passwords since the start, and the time of the last log line.
     denied: Mutex<(u64, Option<Instant>)>,
 }
 
-impl Gate {
+impl Authenticator {
     /// Returns true if the request may read the page.
     pub(crate) fn admits<B>(
         &self,
@@ -86,7 +86,7 @@ impl Gate {
         let Some(password) = password else { return true };
         // Not a failed attempt: browsers send their first request without credentials.
         let Some(header) = request.headers().get(AUTHORIZATION) else { return false };
-        let is_right = given(header.as_bytes()).is_some_and(|given| password.is(&given));
+        let is_right = parse_authorization(header.as_bytes()).is_some_and(|given| password.is(&given));
         if !is_right {
             self.deny(from);
         }
@@ -96,7 +96,7 @@ impl Gate {
     fn deny(&self, from: Option<SocketAddr>) {
         let mut denied = self.denied.lock().unwrap_or_else(PoisonError::into_inner);
         denied.0 += 1;
-        if denied.1.is_none_or(|told| told.elapsed() >= TOLD_EVERY) {
+        if denied.1.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
             denied.1 = Some(Instant::now());
             let from = from.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
             let count = denied.0;
@@ -108,7 +108,7 @@ impl Gate {
 }
 
 /// Returns the password in an `Authorization` header: the part after the user name for Basic (RFC 7617), or the Bearer token (RFC 6750).
-fn given(header: &[u8]) -> Option<Vec<u8>> {
+fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
     let (scheme, credentials) = header.split_at(header.iter().position(|byte| *byte == b' ')?);
     let credentials = credentials.trim_ascii();
     if scheme.eq_ignore_ascii_case(b"Bearer") {
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_the_standard_are_read() {
+    fn authorization_header_rfc_examples_are_parsed() {
         for (header, password) in [
             ("Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==", Some("open sesame")),
             ("Basic dGVzdDoxMjPCow==", Some("123£")),
@@ -169,32 +169,35 @@ mod tests {
             ("Basic !", None),
             ("Digest QWxhZGRpbjpvcGVuIHNlc2FtZQ==", None),
         ] {
-            assert_eq!(given(header.as_bytes()), password.map(|password| password.as_bytes().to_vec()));
+            assert_eq!(
+                parse_authorization(header.as_bytes()),
+                password.map(|password| password.as_bytes().to_vec())
+            );
         }
     }
 
     proptest! {
         #[test]
-        fn every_password_arrives_with_any_user(user in "[^:]*", password in vec(any::<u8>(), 0..40)) {
+        fn basic_auth_with_any_user_yields_password(user in "[^:]*", password in vec(any::<u8>(), 0..40)) {
             let pair = [user.as_bytes(), b":", &password].concat();
             for scheme in ["Basic ", "basic ", "BASIC  "] {
-                prop_assert_eq!(given(format!("{scheme}{}", STANDARD.encode(&pair)).as_bytes()), Some(password.clone()));
+                prop_assert_eq!(parse_authorization(format!("{scheme}{}", STANDARD.encode(&pair)).as_bytes()), Some(password.clone()));
             }
         }
 
         #[test]
-        fn nothing_is_read_that_was_not_sent(scheme in "(Basic|Bearer|) ?", rest in vec(any::<u8>(), 0..60)) {
+        fn parsed_password_is_shorter_than_header(scheme in "(Basic|Bearer|) ?", rest in vec(any::<u8>(), 0..60)) {
             let header = [scheme.as_bytes(), &rest].concat();
-            prop_assert!(given(&header).is_none_or(|given| given.len() < header.len()));
+            prop_assert!(parse_authorization(&header).is_none_or(|given| given.len() < header.len()));
         }
     }
 
     #[test]
-    fn a_password_is_neither_guessed_nor_shown() {
+    fn password_matches_exactly_and_is_redacted_in_debug() {
         let password = PagePassword::new("sesame");
         assert!(password.is(b"sesame"));
         assert!(["", "Sesame", "sesam", "sesamee"].iter().all(|wrong| !password.is(wrong.as_bytes())));
-        assert!(!PagePassword::new("").is(b""), "a variable that is not set opens nothing");
+        assert!(!PagePassword::new("").is(b""), "an empty password admits nobody");
         assert_eq!(format!("{password:?}"), "PagePassword(..)");
     }
 }

@@ -50,7 +50,7 @@ pub fn problems(
 ) -> Vec<Problem> {
     let problem = |severity, text: String| Problem { severity, text, remedies: Vec::new() };
     if let Some(cause) = &status.stopped {
-        let text = format!("The node has stopped: {cause}. Once that is mended, restart the process.");
+        let text = format!("The node has stopped: {cause}. Once that is fixed, restart the process.");
         return vec![problem(Severity::Error, text)];
     }
     let mut found = Vec::new();
@@ -86,7 +86,7 @@ pub fn problems(
             } else {
                 Vec::new()
             };
-            found.push(Problem { severity: Severity::Warning, text: out_of_reach(peer), remedies });
+            found.push(Problem { severity: Severity::Warning, text: unreachable_text(peer), remedies });
         }
     }
     if let Some(cause) = status.snapshot_failure() {
@@ -102,7 +102,7 @@ pub fn problems(
     found
 }
 
-fn out_of_reach(PeerConnection { peer, address, refusal, .. }: &PeerConnection) -> String {
+fn unreachable_text(PeerConnection { peer, address, refusal, .. }: &PeerConnection) -> String {
     match refusal {
         Some(refusal) => sentence(&refusal.reason),
         None => format!("Node {peer} at {address} is out of reach. Start it there."),

@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use crate::config::StatusPageConfig;
 use crate::metrics;
-use crate::password::Gate;
+use crate::password::Authenticator;
 use crate::report::Report;
-use crate::subject::Subject;
+use crate::source::StatusSource;
 
 /// The HTML page, with its inline style sheet and script.
 pub(crate) const PAGE: &str = include_str!("page.html");
@@ -31,21 +31,22 @@ const NO_PASSWORD: &str =
 const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
 /// Time for which a readiness result is cached, so that many clients cause no more reads than 1 client.
-const PROBE_KEPT: Duration = Duration::from_millis(250);
+const READINESS_TTL: Duration = Duration::from_millis(250);
 
 /// The latency of a linearizable read, or the reason why the node cannot serve the read.
 pub(crate) type Readiness = Result<Duration, String>;
 
+/// The request handler that all connections of a page share.
 pub(crate) struct Responder {
-    subject: Arc<dyn Subject>,
+    source: Arc<dyn StatusSource>,
     config: StatusPageConfig,
-    gate: Gate,
+    authenticator: Authenticator,
     probed: Mutex<Option<(Instant, Readiness)>>,
 }
 
 impl Responder {
-    pub(crate) fn new(subject: Arc<dyn Subject>, config: StatusPageConfig) -> Self {
-        Self { subject, config, gate: Gate::default(), probed: Mutex::new(None) }
+    pub(crate) fn new(source: Arc<dyn StatusSource>, config: StatusPageConfig) -> Self {
+        Self { source, config, authenticator: Authenticator::default(), probed: Mutex::new(None) }
     }
 
     pub(crate) const fn config(&self) -> &StatusPageConfig {
@@ -57,19 +58,19 @@ impl Responder {
         request: &Request<B>,
         from: Option<SocketAddr>,
     ) -> Response<Full<Bytes>> {
-        if !is_for_us(request, &self.config.hosts) {
+        if !has_allowed_host(request, &self.config.hosts) {
             let reason = "Call this page by an IP address, localhost, or a name that its service allows (the option `hosts`).\n";
-            return answer(StatusCode::MISDIRECTED_REQUEST, TEXT, reason);
+            return new_response(StatusCode::MISDIRECTED_REQUEST, TEXT, reason);
         }
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut refusal = answer(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Only GET and HEAD.\n");
+            let mut refusal = new_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Only GET and HEAD.\n");
             refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
             return refusal;
         }
         let path = request.uri().path();
-        let may_read = self.gate.admits(request, from, self.config.password.as_ref());
+        let may_read = self.authenticator.admits(request, from, self.config.password.as_ref());
         if !may_read && !matches!(path, "/health" | "/ready") {
-            let mut refusal = answer(StatusCode::UNAUTHORIZED, TEXT, NO_PASSWORD);
+            let mut refusal = new_response(StatusCode::UNAUTHORIZED, TEXT, NO_PASSWORD);
             let challenge = HeaderValue::from_static("Basic realm=\"quorate\", charset=\"UTF-8\"");
             refusal.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
             return refusal;
@@ -77,34 +78,34 @@ impl Responder {
         let unavailable = |cause: &str| unavailable(if may_read { cause } else { "unavailable" });
         match path {
             "/" => {
-                let mut page = answer(StatusCode::OK, "text/html; charset=utf-8", PAGE);
+                let mut page = new_response(StatusCode::OK, "text/html; charset=utf-8", PAGE);
                 let policy = HeaderValue::from_static(PAGE_POLICY);
                 page.headers_mut().insert(header::CONTENT_SECURITY_POLICY, policy);
                 page
             }
-            "/health" => match self.subject.status().stopped {
-                None => answer(StatusCode::OK, TEXT, "ok\n"),
+            "/health" => match self.source.status().stopped {
+                None => new_response(StatusCode::OK, TEXT, "ok\n"),
                 Some(cause) => unavailable(&format!("the node has stopped: {cause}")),
             },
             "/ready" => match self.readiness().await {
-                Ok(_) => answer(StatusCode::OK, TEXT, "ok\n"),
+                Ok(_) => new_response(StatusCode::OK, TEXT, "ok\n"),
                 Err(reason) => unavailable(&reason),
             },
             "/metrics" => {
-                let text = metrics::render(&self.subject.cluster(), &self.subject.status(), &self.config);
-                answer(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
+                let text = metrics::render(&self.source.cluster(), &self.source.status(), &self.config);
+                new_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
             }
             "/status.json" => {
                 let readiness = self.readiness().await;
                 let report =
-                    Report::new(self.subject.cluster(), &self.subject.status(), readiness, &self.config)
-                        .with_cluster_id(self.subject.cluster_id());
+                    Report::new(self.source.cluster(), &self.source.status(), readiness, &self.config)
+                        .with_cluster_id(self.source.cluster_id());
                 match serde_json::to_vec(&report) {
-                    Ok(json) => answer(StatusCode::OK, "application/json", json),
-                    Err(error) => answer(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),
+                    Ok(json) => new_response(StatusCode::OK, "application/json", json),
+                    Err(error) => new_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),
                 }
             }
-            _ => answer(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
+            _ => new_response(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
         }
     }
 
@@ -112,7 +113,7 @@ impl Responder {
     async fn readiness(&self) -> Readiness {
         // Held during the read, so that concurrent requests share it.
         let mut probed = self.probed.lock().await;
-        let status = self.subject.status();
+        let status = self.source.status();
         if let Some(cause) = status.stopped {
             return Err(format!("the node has stopped: {cause}"));
         }
@@ -120,12 +121,12 @@ impl Responder {
             return Err(reason);
         }
         if let Some((at, readiness)) = &*probed
-            && at.elapsed() < PROBE_KEPT
+            && at.elapsed() < READINESS_TTL
         {
             return readiness.clone();
         }
         let (begun, ready_max) = (Instant::now(), self.config.ready_max);
-        let readiness = match timeout(ready_max, self.subject.read()).await {
+        let readiness = match timeout(ready_max, self.source.read()).await {
             Ok(Ok(())) => Ok(begun.elapsed()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!("a linearizable read took longer than {ready_max:?}")),
@@ -136,10 +137,10 @@ impl Responder {
 }
 
 fn unavailable(reason: &str) -> Response<Full<Bytes>> {
-    answer(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n"))
+    new_response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{reason}\n"))
 }
 
-fn answer(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+fn new_response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(body.into()));
     *response.status_mut() = status;
     for (name, value) in [
@@ -156,17 +157,17 @@ fn answer(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Res
 }
 
 /// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the browser sends the attacker's domain.
-fn is_for_us<B>(request: &Request<B>, hosts: &[String]) -> bool {
+fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
     let mut named = request.headers().get_all(header::HOST).iter().peekable();
     // Browsers always send `Host`. HTTP/1.0, which some load balancers use, does not require it.
     let is_named = named.peek().is_some() || request.version() == Version::HTTP_10;
-    let is_known = |host: &str| is_known(host, hosts);
+    let is_allowed = |host: &str| is_allowed(host, hosts);
     is_named
-        && named.all(|host| host.to_str().is_ok_and(is_known))
-        && request.uri().authority().is_none_or(|authority| is_known(authority.as_str()))
+        && named.all(|host| host.to_str().is_ok_and(is_allowed))
+        && request.uri().authority().is_none_or(|authority| is_allowed(authority.as_str()))
 }
 
-fn is_known(host: &str, hosts: &[String]) -> bool {
+fn is_allowed(host: &str, hosts: &[String]) -> bool {
     if let Some((address, _port)) = host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         return address.parse::<Ipv6Addr>().is_ok();
     }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::config::StatusPageConfig;
 use crate::page_tls::Socket;
 use crate::respond::Responder;
-use crate::subject::Subject;
+use crate::source::StatusSource;
 
 /// A member's status page, which serves requests until it is dropped.
 ///
@@ -42,25 +42,22 @@ impl StatusPage {
         StatusPageConfig::default().open(address, node).await
     }
 
-    pub(crate) async fn open_as(
+    pub(crate) async fn open_for_source(
         config: StatusPageConfig,
         address: impl ToSocketAddrs,
-        subject: Arc<dyn Subject>,
+        source: Arc<dyn StatusSource>,
     ) -> io::Result<Self> {
         config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
             tracing::warn!(
-                node = subject.status().node.0,
+                node = source.status().node.0,
                 "the status page at {address} needs no password: any host that reaches it can read it; set one with `StatusPageConfig::password`"
             );
         }
-        let responder = Arc::new(Responder::new(subject.clone(), config));
-        Ok(Self {
-            address,
-            accepting: tokio::spawn(subject.supervise(Box::pin(accept(listener, responder)))),
-        })
+        let responder = Arc::new(Responder::new(source.clone(), config));
+        Ok(Self { address, accepting: tokio::spawn(source.supervise(Box::pin(accept(listener, responder)))) })
     }
 
     /// Returns the address that the page listens on.
@@ -76,7 +73,7 @@ impl Drop for StatusPage {
 }
 
 /// Backoff after a failed `accept`, for example because too many files are open.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     // Dropping the set closes every connection.
@@ -95,8 +92,8 @@ async fn accept(listener: TcpListener, responder: Arc<Responder>) {
                     by_age.push_back(connections.spawn(serve(stream, responder.clone())));
                 }
                 Err(error) => {
-                    tracing::warn!("a visitor of the status page could not be accepted: {error}");
-                    sleep(ACCEPT_PAUSE).await;
+                    tracing::warn!("a client of the status page could not be accepted: {error}");
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             },
             Some(_) = connections.join_next() => {}
@@ -109,7 +106,7 @@ async fn serve(stream: TcpStream, responder: Arc<Responder>) {
     let (connection_max, bytes_max) =
         (responder.config().connection_max, responder.config().request_bytes_max);
     let (from, tls) = (stream.peer_addr().ok(), responder.config().tls.clone());
-    let answer = service_fn(move |request| {
+    let service = service_fn(move |request| {
         let responder = responder.clone();
         async move { Ok::<_, Infallible>(responder.respond(&request, from).await) }
     });
@@ -120,9 +117,9 @@ async fn serve(stream: TcpStream, responder: Arc<Responder>) {
         };
         let mut http = http1::Builder::new();
         http.keep_alive(false).header_read_timeout(None).max_buf_size(bytes_max);
-        http.serve_connection(TokioIo::new(stream), answer).await.map_err(io::Error::other)
+        http.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
     };
     if let Ok(Err(error)) = timeout(connection_max, connection).await {
-        tracing::debug!("a visitor of the status page was not served: {error}");
+        tracing::debug!("a client of the status page was not served: {error}");
     }
 }

@@ -10,7 +10,8 @@ pub(crate) type ReadFuture = Pin<Box<dyn Future<Output = Result<(), Error>> + Se
 
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-pub(crate) trait Subject: Send + Sync + 'static {
+/// The parts of a node that a status page uses. Tests implement it with a fake node.
+pub(crate) trait StatusSource: Send + Sync + 'static {
     fn cluster(&self) -> String;
 
     fn cluster_id(&self) -> Option<ClusterId> {
@@ -26,7 +27,7 @@ pub(crate) trait Subject: Send + Sync + 'static {
     fn supervise(&self, task: Task) -> Task;
 }
 
-impl<S: StateMachine, D: 'static> Subject for Node<S, D> {
+impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
     fn cluster(&self) -> String {
         Self::cluster(self).to_string()
     }

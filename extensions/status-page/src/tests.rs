@@ -1,8 +1,8 @@
 //! Fixtures for testing a page with a fake node.
 
+mod browser;
 mod http;
-mod look;
-mod told;
+mod report;
 
 use std::future::{pending, ready};
 use std::net::SocketAddr;
@@ -15,19 +15,19 @@ use consensus_api::{
 use node::Status;
 use tokio::runtime::Runtime;
 
-use crate::subject::{ReadFuture, Subject};
+use crate::source::{ReadFuture, StatusSource};
 use crate::{StatusPage, StatusPageConfig};
 
 /// A fake node that reports the status that a test sets.
-struct Scripted {
+struct FakeNode {
     cluster: &'static str,
     status: Mutex<Status>,
     /// Whether reads complete. If false, they hang.
-    answers: bool,
+    completes_reads: bool,
 }
 
-impl Subject for Scripted {
-    fn supervise(&self, task: crate::subject::Task) -> crate::subject::Task {
+impl StatusSource for FakeNode {
+    fn supervise(&self, task: crate::source::Task) -> crate::source::Task {
         task
     }
 
@@ -40,17 +40,17 @@ impl Subject for Scripted {
     }
 
     fn read(&self) -> ReadFuture {
-        if self.answers { Box::pin(ready(Ok::<_, Error>(()))) } else { Box::pin(pending()) }
+        if self.completes_reads { Box::pin(ready(Ok::<_, Error>(()))) } else { Box::pin(pending()) }
     }
 }
 
-fn scripted(status: Status) -> Arc<Scripted> {
-    Arc::new(Scripted { cluster: "orders", status: Mutex::new(status), answers: true })
+fn fake_node(status: Status) -> Arc<FakeNode> {
+    Arc::new(FakeNode { cluster: "orders", status: Mutex::new(status), completes_reads: true })
 }
 
 /// Opens a page on `runtime`, so that the test's thread may block.
-fn open(runtime: &Runtime, address: SocketAddr, config: StatusPageConfig, node: Arc<Scripted>) -> StatusPage {
-    runtime.block_on(StatusPage::open_as(config, address, node)).unwrap()
+fn open(runtime: &Runtime, address: SocketAddr, config: StatusPageConfig, node: Arc<FakeNode>) -> StatusPage {
+    runtime.block_on(StatusPage::open_for_source(config, address, node)).unwrap()
 }
 
 fn any_port() -> SocketAddr {

@@ -15,11 +15,11 @@ pub(crate) const ANY: &str = "127.0.0.1:0";
 const NOWHERE: &str = "127.0.0.1:1";
 
 #[tokio::test]
-async fn a_backup_replaces_files_only() {
+async fn backup_overwrite_replaces_only_regular_files() {
     let nodes = cluster().await;
     let address = nodes[0].1.local_addr().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let at = |name| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
     let backup = async |name| quorate(&address, &format!("backup --overwrite {}", at(name).display())).await;
 
     let _socket = UnixListener::bind(at("socket")).unwrap();
@@ -32,57 +32,57 @@ async fn a_backup_replaces_files_only() {
     fs::create_dir(at("disk")).unwrap();
     fs::write(at("disk").join("file"), "an old backup").unwrap();
     symlink(at("disk").join("file"), at("link")).unwrap();
-    let (code, told) = backup("link").await;
-    assert_eq!(code, 0, "{told}");
+    let (code, output) = backup("link").await;
+    assert_eq!(code, 0, "{output}");
     assert!(at("link").is_symlink());
     let file = fs::metadata(at("disk").join("file")).unwrap();
     assert!(file.len() > 100 && file.permissions().mode() & 0o777 == 0o600, "{file:?}");
 }
 
 /// Starts a backup from `endpoints` that never respond. Returns the process and the name of its temporary file.
-fn begin_backup(folder: &std::path::Path, endpoints: &str) -> (Child, String) {
-    let before = fs::read_dir(folder).unwrap().count();
+fn begin_backup(directory: &std::path::Path, endpoints: &str) -> (Child, String) {
+    let before = fs::read_dir(directory).unwrap().count();
     let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    quorate.args(["--endpoint", endpoints, "backup", "counters"]).current_dir(folder);
+    quorate.args(["--endpoint", endpoints, "backup", "counters"]).current_dir(directory);
     let mut quorate = quorate.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let begun = Instant::now();
-    while fs::read_dir(folder).unwrap().count() == before {
+    while fs::read_dir(directory).unwrap().count() == before {
         assert!(quorate.try_wait().unwrap().is_none() && begun.elapsed() < Duration::from_secs(60));
         std::thread::sleep(Duration::from_millis(5));
     }
-    let names = fs::read_dir(folder).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+    let names = fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
     (quorate, names.max().unwrap())
 }
 
 #[test]
-fn a_backup_that_is_killed_is_in_nobodys_way() {
-    let silent = std::net::TcpListener::bind(ANY).unwrap();
+fn backup_interrupted_leaves_nothing_that_blocks_a_retry() {
+    let unresponsive = std::net::TcpListener::bind(ANY).unwrap();
     // The program waits some seconds for each endpoint.
-    let endpoints = vec![silent.local_addr().unwrap().to_string(); 30].join(",");
-    let folder = tempfile::tempdir().unwrap();
-    let (mut quorate, part) = begin_backup(folder.path(), &endpoints);
+    let endpoints = vec![unresponsive.local_addr().unwrap().to_string(); 30].join(",");
+    let directory = tempfile::tempdir().unwrap();
+    let (mut quorate, part) = begin_backup(directory.path(), &endpoints);
     assert!(!part.ends_with(&quorate.id().to_string()), "in a container, the next one has the same ID");
     quorate.kill().unwrap();
     quorate.wait().unwrap();
-    fs::remove_file(folder.path().join(part)).unwrap();
+    fs::remove_file(directory.path().join(part)).unwrap();
 
     // The signals from a supervisor, from Ctrl-C, and from a closed terminal.
     for signal in ["-TERM", "-INT", "-HUP"] {
-        let (quorate, _) = begin_backup(folder.path(), &endpoints);
+        let (quorate, _) = begin_backup(directory.path(), &endpoints);
         assert!(Command::new("kill").args([signal, &quorate.id().to_string()]).status().unwrap().success());
         let ended = quorate.wait_with_output().unwrap();
-        let told = String::from_utf8(ended.stderr).unwrap();
-        assert!(ended.status.code() == Some(1) && told.contains("interrupted"), "{signal}: {told}");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "{signal} leaves nothing");
+        let output = String::from_utf8(ended.stderr).unwrap();
+        assert!(ended.status.code() == Some(1) && output.contains("interrupted"), "{signal}: {output}");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "{signal} leaves nothing");
     }
 }
 
-pub(crate) async fn waiting(address: &str) -> RestoreListener {
+pub(crate) async fn restore_listener(address: &str) -> RestoreListener {
     let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     RestoreListener::open(address, "counters-2", access).await.unwrap()
 }
 
-pub(crate) async fn begins(listener: RestoreListener) {
+pub(crate) async fn accept_backup(listener: RestoreListener) {
     let read = async |mut backup| {
         copy(&mut backup, &mut sink()).await.unwrap();
         Ok(())
@@ -91,23 +91,23 @@ pub(crate) async fn begins(listener: RestoreListener) {
 }
 
 #[tokio::test]
-async fn no_node_begins_with_a_backup_before_all_wait() {
+async fn restore_sends_nothing_until_all_nodes_wait() {
     let nodes = cluster().await;
     let running = nodes[0].1.local_addr().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("counters").display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("counters").display().to_string();
     assert_eq!(quorate(&running, &format!("backup {file}")).await.0, 0);
 
-    let first = waiting(ANY).await;
+    let first = restore_listener(ANY).await;
     let address = first.local_addr().to_string();
-    let restoring = tokio::spawn(begins(first));
-    let (code, told) = quorate(&format!("{address},{running}"), &format!("restore {file}")).await;
+    let restoring = tokio::spawn(accept_backup(first));
+    let (code, output) = quorate(&format!("{address},{running}"), &format!("restore {file}")).await;
     let next = format!(
         "these nodes run already: {running}. If they have begun with this backup, continue with the others: quorate restore {file} --endpoint {address}."
     );
-    assert!(code == 1 && told.contains(&next), "{told}");
-    let (code, told) = quorate(&format!("{address},{NOWHERE}"), &format!("restore {file}")).await;
-    assert!(code == 1 && told.contains("The backup was sent to no node"), "{told}");
+    assert!(code == 1 && output.contains(&next), "{output}");
+    let (code, output) = quorate(&format!("{address},{NOWHERE}"), &format!("restore {file}")).await;
+    assert!(code == 1 && output.contains("The backup was sent to no node"), "{output}");
     assert!(!restoring.is_finished());
 
     // The second node opens its port only after the command has started.
@@ -115,36 +115,36 @@ async fn no_node_begins_with_a_backup_before_all_wait() {
     let endpoints = format!("{address},{late}");
     let starting = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        begins(waiting(&late).await).await;
+        accept_backup(restore_listener(&late).await).await;
     };
     let restore = format!("restore {file}");
-    let ((code, told), ()) = tokio::join!(quorate(&endpoints, &restore), starting);
-    assert!(code == 0 && told.matches("has begun with the backup").count() == 2, "{told}");
+    let ((code, output), ()) = tokio::join!(quorate(&endpoints, &restore), starting);
+    assert!(code == 0 && output.matches("has begun with the backup").count() == 2, "{output}");
     restoring.await.unwrap();
 
     // The error for a rejecting node also reports that another node has restored.
-    let (begins_first, refuses) = (waiting(ANY).await, waiting(ANY).await);
-    let [first, second] = [&begins_first, &refuses].map(|listener| listener.local_addr().to_string());
+    let (accepts, refuses) = (restore_listener(ANY).await, restore_listener(ANY).await);
+    let [first, second] = [&accepts, &refuses].map(|listener| listener.local_addr().to_string());
     let refusing = tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
     let endpoints = format!("{first},{second}");
-    let ((code, told), ()) = tokio::join!(quorate(&endpoints, &restore), begins(begins_first));
+    let ((code, output), ()) = tokio::join!(quorate(&endpoints, &restore), accept_backup(accepts));
     refusing.abort();
     let next = format!(
         "keep it: {first}. Once the node at {second} waits for a backup again: quorate restore {file} --endpoint {second}"
     );
-    assert!(code == 1 && told.contains(&next), "{told}");
+    assert!(code == 1 && output.contains(&next), "{output}");
 }
 
 #[tokio::test]
-async fn all_nodes_begin_with_the_same_backup() {
+async fn restore_with_replaced_file_sends_same_backup_to_all() {
     let nodes = cluster().await;
-    let folder = tempfile::tempdir().unwrap();
-    let [file, next] = ["counters", "next"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().unwrap();
+    let [file, next] = ["counters", "next"].map(|name| directory.path().join(name));
     let backup = format!("backup {}", file.display());
     assert_eq!(quorate(&nodes[0].1.local_addr().to_string(), &backup).await.0, 0);
     let whole = fs::read(&file).unwrap();
 
-    let listeners = [waiting(ANY).await, waiting(ANY).await];
+    let listeners = [restore_listener(ANY).await, restore_listener(ANY).await];
     let endpoints = listeners.each_ref().map(|listener| listener.local_addr().to_string()).join(",");
     let read = async |mut backup: BackupUpload| {
         let mut bytes = Vec::new();
@@ -156,6 +156,6 @@ async fn all_nodes_begin_with_the_same_backup() {
     };
     let [first, second] = listeners.map(|listener| listener.restore(read));
     let restore = format!("restore {}", file.display());
-    let ((code, told), first, second) = tokio::join!(quorate(&endpoints, &restore), first, second);
-    assert!(code == 0 && first == whole && second == whole, "{told}");
+    let ((code, output), first, second) = tokio::join!(quorate(&endpoints, &restore), first, second);
+    assert!(code == 0 && first == whole && second == whole, "{output}");
 }

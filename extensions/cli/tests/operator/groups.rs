@@ -10,8 +10,8 @@ use quorate::{
 use serde_json::{Value, from_str, json};
 use tests::sum::Sum;
 
-use crate::json::{failed, printed};
-use crate::{SECRET, cluster, endpoints, quorate, until};
+use crate::json::{json_error, json_output};
+use crate::{SECRET, cluster, endpoints, quorate, run_until};
 
 struct Machine {
     host: Host<Raft>,
@@ -21,7 +21,7 @@ struct Machine {
 }
 
 /// Starts 3 hosts, and returns them with their endpoints. Each group's sum starts at the group's number.
-async fn machines(folder: &Path) -> (Vec<Machine>, String) {
+async fn machines(directory: &Path) -> (Vec<Machine>, String) {
     let (mut sockets, mut machines) = (Vec::new(), Vec::new());
     for id in 1..=3 {
         sockets.push((id, Tcp::listen("127.0.0.1:0").await.unwrap()));
@@ -29,7 +29,7 @@ async fn machines(folder: &Path) -> (Vec<Machine>, String) {
     let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
     for (id, socket) in sockets {
         let config = FileLogConfig::default().segment_bytes(256 << 10);
-        let logs = SharedFileLog::open_with_config(folder.join(id.to_string()), config).unwrap();
+        let logs = SharedFileLog::open_with_config(directory.join(id.to_string()), config).unwrap();
         let host = Host::builder("counters", id).storage(logs).transport(socket.with_peers(id, &peers));
         let host = host.engine::<Raft>().start().unwrap();
         let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
@@ -60,9 +60,9 @@ fn client(machines: &[Machine], group: u32, config: ClientConfig) -> Client<Sum>
 }
 
 #[tokio::test]
-async fn clients_reach_the_group_that_they_name_while_groups_come_and_go() {
-    let folder = tempfile::tempdir().unwrap();
-    let (machines, endpoints) = machines(folder.path()).await;
+async fn clients_reach_named_group_while_groups_are_added_and_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (machines, endpoints) = machines(directory.path()).await;
     let unaware = Client::<Sum>::with_config(
         Remote::members("counters", addresses(&machines)),
         ClientConfig::default(),
@@ -86,79 +86,81 @@ async fn clients_reach_the_group_that_they_name_while_groups_come_and_go() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(crate::PATIENCE, refused).await.unwrap();
+    tokio::time::timeout(crate::TIMEOUT, refused).await.unwrap();
     assert_eq!(seven.execute(&1).await, Ok(9), "the others serve it");
     machines[0].listener.add_group(machines[0].replicas[1].clone()).unwrap();
-    until(&addresses(&machines)[0].1, "--group 7 members", "Group 7:\nNODE").await;
+    run_until(&addresses(&machines)[0].1, "--group 7 members", "Group 7:\nNODE").await;
 
     let foreign = machines[0].listener.add_group(machines[1].replicas[1].clone());
     assert!(
         matches!(&foreign, Err(Error::Refused { reason }) if reason.contains("not of node 2")),
         "{foreign:?}"
     );
-    assert_eq!(failed(&endpoints, "--group 9 members", "it does not serve group 9").await, (1, false));
+    assert_eq!(json_error(&endpoints, "--group 9 members", "it does not serve group 9").await, (1, false));
 }
 
 #[tokio::test]
-async fn an_operator_changes_one_group_and_is_told_which() {
-    let folder = tempfile::tempdir().unwrap();
-    let (machines, endpoints) = machines(folder.path()).await;
-    let (code, status) = until(&endpoints, "status --group 7", "No problems.").await;
+async fn group_option_affects_and_names_only_that_group() {
+    let directory = tempfile::tempdir().unwrap();
+    let (machines, endpoints) = machines(directory.path()).await;
+    let (code, status) = run_until(&endpoints, "status --group 7", "No problems.").await;
     assert!(code == 0 && status.starts_with("Group 7: Node "), "{status}");
-    let (_, status) = until(&endpoints, "status -g 7 --json", "\"status\"").await;
+    let (_, status) = run_until(&endpoints, "status -g 7 --json", "\"status\"").await;
     assert!(status.matches("\"group\":7").count() >= 3, "{status}");
 
-    let backup = format!("backup {}", folder.path().join("backup").display());
-    let (_, told) = until(&endpoints, &format!("--group 8 {backup}"), "backup of cluster counters").await;
-    assert!(told.starts_with("Group 8: "), "{told}");
-    let written = printed(&endpoints, &format!("--group 8 {backup} --overwrite --local")).await;
+    let backup = format!("backup {}", directory.path().join("backup").display());
+    let (_, output) =
+        run_until(&endpoints, &format!("--group 8 {backup}"), "backup of cluster counters").await;
+    assert!(output.starts_with("Group 8: "), "{output}");
+    let written = json_output(&endpoints, &format!("--group 8 {backup} --overwrite --local")).await;
     assert!(
-        written["group"] == 8 && printed("", &format!("--group 7 {backup} --check")).await["group"].is_null()
+        written["group"] == 8
+            && json_output("", &format!("--group 7 {backup} --check")).await["group"].is_null()
     );
-    assert_eq!(failed(&endpoints, "--group 8 restore nothing", "leave out --group").await, (1, false));
-    assert_eq!(printed(&endpoints, "--group 8 snapshot").await["group"], 8);
+    assert_eq!(json_error(&endpoints, "--group 8 restore nothing", "leave out --group").await, (1, false));
+    assert_eq!(json_output(&endpoints, "--group 8 snapshot").await["group"], 8);
     assert_eq!(
         machines[0].replicas.iter().map(|it| it.status().snapshot.0 > 0).collect::<Vec<_>>()[..2],
         [false; 2]
     );
 
     machines[2].host.shutdown().await;
-    let (_, done) = until(&endpoints, "--group 7 remove 3 --yes --json", "\"done\"").await;
+    let (_, done) = run_until(&endpoints, "--group 7 remove 3 --yes --json", "\"done\"").await;
     let expected =
         json!({ "done": "Node 3 is no longer a member. Remove its replica from its host.", "group": 7 });
     assert_eq!(from_str::<Value>(&done).unwrap(), expected);
     for (group, count) in [(7, 2), (8, 3)] {
-        let (_, members) = until(&endpoints, &format!("--group {group} members --json"), "votes").await;
+        let (_, members) = run_until(&endpoints, &format!("--group {group} members --json"), "votes").await;
         assert_eq!(members.matches(&format!("\"group\":{group}")).count(), count, "{members}");
     }
     // A remedy without `--group` would change group 0.
-    until(&endpoints, "--group 8 status", "quorate --group 8 remove 3").await;
+    run_until(&endpoints, "--group 8 status", "quorate --group 8 remove 3").await;
 }
 
 #[tokio::test]
-async fn the_groups_of_hosts_are_listed() {
-    let folder = tempfile::tempdir().unwrap();
-    let (machines, hosts) = machines(folder.path()).await;
+async fn groups_command_lists_groups_of_all_hosts() {
+    let directory = tempfile::tempdir().unwrap();
+    let (machines, hosts) = machines(directory.path()).await;
     assert!(machines.iter().all(|it| it.listener.remove_group(0)));
     machines[1].replicas[2].shutdown().await;
     machines[2].listener.remove_group(8);
     machines[2].host.remove(8).await.unwrap();
-    let (code, told) = until(&format!("{hosts},127.0.0.1:1"), "groups", "leader").await;
-    let rows: Vec<Vec<&str>> = told
+    let (code, output) = run_until(&format!("{hosts},127.0.0.1:1"), "groups", "leader").await;
+    let rows: Vec<Vec<&str>> = output
         .lines()
         .map(|line| line.split("  ").map(str::trim).filter(|it| !it.is_empty()).collect())
         .collect();
     assert_eq!((code, rows[0].join(",")), (0, format!("GROUP,{hosts},LEADER,TERM,APPLIED")));
     assert_eq!(rows[1], ["0", "not served", "not served", "not served", "-", "-", "-"]);
-    assert_eq!((rows[2][0], rows[3][0], &rows[3][2..4]), ("7", "8", &["stopped", "-"][..]), "{told}");
-    assert!(rows[5][0].contains("127.0.0.1:1"), "{told}");
-    let listed = printed(&hosts, "groups").await;
+    assert_eq!((rows[2][0], rows[3][0], &rows[3][2..4]), ("7", "8", &["stopped", "-"][..]), "{output}");
+    assert!(rows[5][0].contains("127.0.0.1:1"), "{output}");
+    let listed = json_output(&hosts, "groups").await;
     assert_eq!((&listed[2]["groups"][1]["group"], &listed[2]["groups"][2]), (&json!(7), &Value::Null));
     assert!(quorate(&hosts, "status").await.1.contains("it does not serve group 0"));
     assert_eq!(quorate("127.0.0.1:1", "groups").await.0, 1);
 
     let nodes = cluster().await;
-    let listed = printed(&endpoints(&nodes[..1]), "groups").await;
+    let listed = json_output(&endpoints(&nodes[..1]), "groups").await;
     assert_eq!(
         listed[0]["groups"].as_array().unwrap().iter().map(|it| &it["group"]).collect::<Vec<_>>(),
         [0]
@@ -166,16 +168,16 @@ async fn the_groups_of_hosts_are_listed() {
 }
 
 #[tokio::test]
-async fn the_log_of_a_group_is_examined_and_errors_are_json() {
-    let folder = tempfile::tempdir().unwrap();
+async fn log_export_selects_group_and_reports_errors_as_json() {
+    let directory = tempfile::tempdir().unwrap();
     let logs =
-        SharedFileLog::open_with_config(folder.path(), FileLogConfig::default().segment_bytes(256 << 10));
+        SharedFileLog::open_with_config(directory.path(), FileLogConfig::default().segment_bytes(256 << 10));
     let host =
         Host::builder("counters", 1).storage(logs.unwrap()).transport(LocalNetwork::new().transport(1));
     let host = host.engine::<Raft>().start().unwrap();
     host.group(7, [1], Sum::default()).start().unwrap().propose(7).await.unwrap();
-    let path = folder.path().display();
-    assert_eq!(failed("", &format!("log export {path}"), "in use by another process").await, (2, false));
+    let path = directory.path().display();
+    assert_eq!(json_error("", &format!("log export {path}"), "in use by another process").await, (2, false));
     host.shutdown().await;
     for arguments in [format!("--group 7 log export {path}"), format!("log export {path} --group 7")] {
         let (code, entries) = quorate("", &arguments).await;
@@ -183,7 +185,7 @@ async fn the_log_of_a_group_is_examined_and_errors_are_json() {
     }
     assert_eq!(quorate("", &format!("log export {path}")).await, (0, String::new()));
     assert_eq!(
-        failed("", &format!("--group 9 log export {path}"), "this group has no log").await,
+        json_error("", &format!("--group 9 log export {path}"), "this group has no log").await,
         (2, false)
     );
 }

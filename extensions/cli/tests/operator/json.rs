@@ -5,19 +5,19 @@ use serde_json::{Value, from_str, json};
 use tokio::io::{copy, sink};
 use tokio::sync::Notify;
 
-use crate::files::{ANY, begins, waiting};
-use crate::{cluster, endpoints, streams, until, wait_for};
+use crate::files::{ANY, accept_backup, restore_listener};
+use crate::{cluster, endpoints, run_until, run_with_streams, wait_for};
 
 /// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns the value.
-pub(crate) async fn printed(endpoints: &str, arguments: &str) -> Value {
-    let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
+pub(crate) async fn json_output(endpoints: &str, arguments: &str) -> Value {
+    let (code, [out, error]) = run_with_streams(endpoints, &format!("{arguments} --json")).await;
     assert_eq!((code, error.as_str()), (0, ""), "{arguments}");
     from_str(&out).unwrap()
 }
 
 /// Runs a command with `--json`, and asserts that it fails with `reason`. Returns the exit code and `may_have_happened`.
-pub(crate) async fn failed(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
-    let (code, [out, error]) = streams(endpoints, &format!("{arguments} --json")).await;
+pub(crate) async fn json_error(endpoints: &str, arguments: &str, reason: &str) -> (i32, bool) {
+    let (code, [out, error]) = run_with_streams(endpoints, &format!("{arguments} --json")).await;
     assert!(out.is_empty() && error.lines().count() == 1, "{out}{error}");
     let error: Value = from_str(&error).unwrap();
     assert!(error["error"].as_str().unwrap().contains(reason), "{error}");
@@ -25,13 +25,14 @@ pub(crate) async fn failed(endpoints: &str, arguments: &str, reason: &str) -> (i
 }
 
 #[tokio::test]
-async fn results_are_json() {
+async fn json_flag_prints_results_as_json() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..3]);
     let value = async |arguments: &str, field: &str| {
-        let (code, said) = until(&endpoints, &format!("{arguments} --json"), &format!("\"{field}\":")).await;
-        assert_eq!(code, 0, "{said}");
-        from_str::<Value>(&said).unwrap()
+        let (code, output) =
+            run_until(&endpoints, &format!("{arguments} --json"), &format!("\"{field}\":")).await;
+        assert_eq!(code, 0, "{output}");
+        from_str::<Value>(&output).unwrap()
     };
     assert_eq!(
         value("add 4 127.0.0.1:7004 --learner", "done").await,
@@ -46,44 +47,45 @@ async fn results_are_json() {
     let snapshot = value("snapshot", "snapshot_index").await["snapshot_index"].as_u64().unwrap();
     wait_for("the status has the snapshot", || nodes[0].0.status().snapshot.0 == snapshot).await;
 
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("counters").display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("counters").display().to_string();
     let backup = value(&format!("backup {file}"), "checksum").await;
-    let listener = waiting(ANY).await;
+    let listener = restore_listener(ANY).await;
     let (address, restore) = (listener.local_addr().to_string(), format!("restore {file}"));
-    assert_eq!(tokio::join!(printed(&address, &restore), begins(listener)).0, backup);
+    assert_eq!(tokio::join!(json_output(&address, &restore), accept_backup(listener)).0, backup);
 }
 
 #[tokio::test]
-async fn a_refusal_did_not_happen() {
+async fn json_error_of_rejected_command_reports_no_change() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..3]);
-    assert_eq!(failed(&endpoints, "promote 9", "it did not happen").await, (1, false));
-    assert_eq!(failed(&endpoints, "--secret-file /nowhere status", "/nowhere").await, (1, false));
-    assert_eq!(failed(&endpoints, "restore /nowhere", "cannot be read").await, (1, false));
-    assert_eq!(failed(&endpoints, "remove node-3", "a node's ID is a number").await, (2, false));
+    assert_eq!(json_error(&endpoints, "promote 9", "it did not happen").await, (1, false));
+    assert_eq!(json_error(&endpoints, "--secret-file /nowhere status", "/nowhere").await, (1, false));
+    assert_eq!(json_error(&endpoints, "restore /nowhere", "cannot be read").await, (1, false));
+    assert_eq!(json_error(&endpoints, "remove node-3", "a node's ID is a number").await, (2, false));
 
     // Standard output still has 1 value with the status of each node, in addition to the error.
-    let (code, [out, error]) = streams(&endpoints, "--cluster others status --json").await;
+    let (code, [out, error]) = run_with_streams(&endpoints, "--cluster others status --json").await;
     assert_eq!((code, from_str::<Value>(&out).unwrap().as_array().unwrap().len()), (1, 3));
     assert_eq!(from_str::<Value>(&error).unwrap()["may_have_happened"], false);
 }
 
 #[tokio::test]
-async fn a_restore_says_whether_a_node_may_have_begun() {
+async fn json_error_of_restore_reports_whether_it_may_have_happened() {
     let nodes = cluster().await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("counters").display().to_string();
-    until(&endpoints(&nodes[..3]), &format!("backup {file}"), "checksum").await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("counters").display().to_string();
+    run_until(&endpoints(&nodes[..3]), &format!("backup {file}"), "checksum").await;
     let restore = format!("restore {file}");
 
-    let [refuses, agrees, dies] = [waiting(ANY).await, waiting(ANY).await, waiting(ANY).await];
+    let [refuses, agrees, dies] =
+        [restore_listener(ANY).await, restore_listener(ANY).await, restore_listener(ANY).await];
     let [refusing, agreeing, dying] = [&refuses, &agrees, &dies].map(|node| node.local_addr().to_string());
     tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
-    assert_eq!(failed(&refusing, &restore, "this is no backup").await, (1, false));
+    assert_eq!(json_error(&refusing, &restore, "this is no backup").await, (1, false));
 
-    tokio::spawn(begins(agrees));
-    assert_eq!(failed(&format!("{agreeing},{refusing}"), &restore, "These have begun").await, (1, true));
+    tokio::spawn(accept_backup(agrees));
+    assert_eq!(json_error(&format!("{agreeing},{refusing}"), &restore, "These have begun").await, (1, true));
 
     let has_all = Notify::new();
     let receiving = dies.restore(async |mut backup: BackupUpload| {
@@ -97,5 +99,5 @@ async fn a_restore_says_whether_a_node_may_have_begun() {
             () = has_all.notified() => {}
         }
     };
-    assert_eq!(tokio::join!(failed(&dying, &restore, "the outcome is unknown"), death).0, (1, true));
+    assert_eq!(tokio::join!(json_error(&dying, &restore, "the outcome is unknown"), death).0, (1, true));
 }

@@ -1,9 +1,9 @@
 //! Tests that listeners log when they admit unauthenticated clients, and when a request panics.
 
 use quorate::{
-    ApplyContext, ClientAccess, ClientListenerConfig, ClientReply, ClientRequest, Endpoint, Error, Node,
-    Payload, Permission, Queryable, Raft, ReadLevel, Remote, RestoreListener, Secret, StateMachine, local,
-    snapshot_with_serde,
+    ApplyContext, ClientAccess, ClientListenerConfig, ClientReply, ClientRequest, Endpoint, Error,
+    LocalNetwork, MemoryLog, Node, Payload, Permission, Queryable, Raft, ReadLevel, Remote, RestoreListener,
+    Secret, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tempfile::NamedTempFile;
@@ -11,7 +11,7 @@ use tests::sum::Sum;
 use tokio::time::timeout;
 use tracing::subscriber::{DefaultGuard, set_default};
 
-use crate::{PATIENCE, SECRET};
+use crate::{SECRET, TIMEOUT};
 
 /// Captures the log of this thread, which runs all tasks of a test.
 struct Log {
@@ -34,14 +34,14 @@ impl Log {
     }
 }
 
-fn alone<S: StateMachine + Default>() -> Node<S> {
-    let [node] = local::cluster_with::<Raft, _, 1>(S::default, &quorate::Options::default()).unwrap();
-    node
+fn single_node<S: StateMachine + Default>() -> Node<S> {
+    let builder = Node::builder("local", 1, [1], S::default()).engine::<Raft>();
+    builder.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap()
 }
 
 #[tokio::test]
-async fn a_listener_that_strangers_can_use_warns_at_every_start() {
-    let (log, node) = (Log::begin(), alone::<Sum>());
+async fn public_listener_without_authentication_warns_at_every_start() {
+    let (log, node) = (Log::begin(), single_node::<Sum>());
     let warnings = || log.count("WARN", "need neither secret nor certificate");
     let closed = || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
@@ -113,20 +113,20 @@ impl Queryable for Buggy {
 }
 
 #[tokio::test]
-async fn a_request_that_panics_is_refused_and_logged_and_the_next_is_served() {
-    let (log, node) = (Log::begin(), alone::<Buggy>());
+async fn panicking_request_is_rejected_and_logged_and_listener_continues() {
+    let (log, node) = (Log::begin(), single_node::<Buggy>());
     let listener = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
     let remote = Remote::new("local", listener.local_addr().to_string());
     let ask = async |place: &str| loop {
         let query = Payload::into_bytes(place.to_owned()).unwrap();
         match remote.ask(ClientRequest::Query { level: ReadLevel::Linearizable, query }).await {
             Err(error) if matches!(error, Error::NoLeader { .. }) || error.is_unreachable() => {}
-            answer => break answer,
+            response => break response,
         }
     };
     for place in ["decoder", "query", "encoder"] {
-        let answer = timeout(PATIENCE, ask(place)).await.unwrap();
-        assert_eq!(answer, Err(Error::Refused { reason: "the read panicked".to_owned() }), "{place}");
+        let response = timeout(TIMEOUT, ask(place)).await.unwrap();
+        assert_eq!(response, Err(Error::Refused { reason: "the read panicked".to_owned() }), "{place}");
         assert_eq!(log.count("ERROR", &format!("node 1 panicked: a bug in the {place}")), 1, "{place}");
         assert!(matches!(ask("nowhere").await, Ok(ClientReply::Query(_))));
     }

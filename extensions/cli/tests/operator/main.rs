@@ -3,11 +3,11 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod changes;
-mod day;
 mod files;
 mod groups;
 mod json;
 mod listeners;
+mod runbook;
 mod status;
 mod terminal;
 
@@ -27,7 +27,7 @@ use tokio::time::sleep;
 const SECRET: &str = "a secret of operators";
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// Timeout for any step. Generous, because the machine may be loaded.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 type Nodes = Vec<(Node<Sum>, ClientListener)>;
 
@@ -57,7 +57,7 @@ fn endpoints(nodes: &[(Node<Sum>, ClientListener)]) -> String {
 }
 
 /// Returns a command with an operator's environment variables, and the secret file, which must outlive the process.
-fn of_operator(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
+fn operator_command(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
     let secret = NamedTempFile::new().unwrap();
     std::fs::write(secret.path(), SECRET).unwrap();
     let mut command = Command::new(program);
@@ -67,27 +67,27 @@ fn of_operator(program: &str, endpoints: &str) -> (Command, NamedTempFile) {
 }
 
 /// Runs `quorate`, and returns its exit code, its standard output and its standard error.
-async fn streams(endpoints: &str, arguments: &str) -> (i32, [String; 2]) {
-    let (mut command, _secret) = of_operator(QUORATE, endpoints);
+async fn run_with_streams(endpoints: &str, arguments: &str) -> (i32, [String; 2]) {
+    let (mut command, _secret) = operator_command(QUORATE, endpoints);
     let Output { status, stdout, stderr } = command.args(arguments.split(' ')).output().await.unwrap();
     (status.code().unwrap(), [stdout, stderr].map(|text| String::from_utf8(text).unwrap()))
 }
 
 /// Runs `quorate`, and returns its exit code and its combined output.
 async fn quorate(endpoints: &str, arguments: &str) -> (i32, String) {
-    let (code, streams) = streams(endpoints, arguments).await;
+    let (code, streams) = run_with_streams(endpoints, arguments).await;
     (code, streams.concat())
 }
 
 /// Runs `quorate` repeatedly until its output contains `wanted`, because an election may interfere on a loaded machine.
-async fn until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
+async fn run_until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
     let begun = Instant::now();
     loop {
-        let (code, said) = quorate(endpoints, arguments).await;
-        if said.contains(wanted) {
-            return (code, said);
+        let (code, output) = quorate(endpoints, arguments).await;
+        if output.contains(wanted) {
+            return (code, output);
         }
-        assert!(begun.elapsed() < PATIENCE, "quorate {arguments}: {said}");
+        assert!(begun.elapsed() < TIMEOUT, "quorate {arguments}: {output}");
         sleep(Duration::from_millis(200)).await;
     }
 }
@@ -95,13 +95,13 @@ async fn until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) 
 async fn wait_for(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "not in time: {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 #[tokio::test]
-async fn an_operators_day() {
+async fn status_and_membership_commands_succeed() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..3]);
     let run = async |arguments: &str| quorate(&endpoints, arguments).await;
@@ -120,12 +120,12 @@ async fn an_operators_day() {
     let (code, members) = run("members").await;
     assert!(code == 0 && members.contains("4     127.0.0.1:7004  yes"), "{members}");
 
-    let (code, asked) = run("remove 2").await;
+    let (code, prompt) = run("remove 2").await;
     assert!(
         code == 1
-            && asked
+            && prompt
                 .contains("2 of the 2 remaining voters answer: the next failure of one stops the cluster"),
-        "{asked}"
+        "{prompt}"
     );
     assert!(nodes[3].0.members().await.unwrap().contains(2.into()), "nothing was changed");
     assert_eq!(run("remove 2 --yes").await.0, 0);
@@ -133,7 +133,7 @@ async fn an_operators_day() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_with_its_remedy() {
+async fn connection_errors_name_their_cause() {
     let nodes = cluster().await;
     let address = nodes[0].1.local_addr().to_string();
     let (code, refused) = quorate(&address, "--secret-file /nowhere status").await;
@@ -145,9 +145,9 @@ async fn what_is_wrong_is_said_with_its_remedy() {
 }
 
 #[tokio::test]
-async fn an_operator_connects_with_tls() {
-    let folder = tempfile::tempdir().unwrap();
-    let [certificate, key] = ["node.pem", "node-key.pem"].map(|name| folder.path().join(name));
+async fn tls_connection_needs_authority_and_matching_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key] = ["node.pem", "node-key.pem"].map(|name| directory.path().join(name));
     let pair = KeyPair::generate().unwrap();
     let signed = CertificateParams::new(["node-1.example".to_owned()]).unwrap().self_signed(&pair).unwrap();
     std::fs::write(&certificate, signed.pem()).unwrap();
@@ -173,21 +173,24 @@ async fn an_operator_connects_with_tls() {
 }
 
 #[tokio::test]
-async fn a_backup_begins_a_new_cluster() {
+async fn backup_and_restore_bootstrap_new_cluster() {
     let nodes = cluster().await;
     let address = nodes[0].1.local_addr().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("counters");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("counters");
     let path = file.display();
 
-    let (code, told) = quorate(&address, &format!("backup {path}")).await;
-    assert!(code == 0 && told.contains("backup of cluster counters (engine raft), taken at 20"), "{told}");
+    let (code, output) = quorate(&address, &format!("backup {path}")).await;
+    assert!(
+        code == 0 && output.contains("backup of cluster counters (engine raft), taken at 20"),
+        "{output}"
+    );
     let (code, refused) = quorate(&address, &format!("backup {path}")).await;
     assert!(code == 1 && refused.contains("is there already"), "{refused}");
     let (code, json) = quorate(&address, &format!("backup {path} --overwrite --json")).await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert!(code == 0 && json["cluster"] == "counters" && json["index"].as_u64() > Some(0), "{json}");
-    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "nothing else is left there");
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "nothing else is left there");
 
     assert_eq!(quorate("", &format!("backup {path} --check")).await.0, 0);
     let whole = std::fs::read(&file).unwrap();
@@ -206,18 +209,18 @@ async fn a_backup_begins_a_new_cluster() {
     let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let listener = RestoreListener::open("127.0.0.1:0", &new.name, access).await.unwrap();
     let address = listener.local_addr().to_string();
-    let data = folder.path().join("data");
+    let data = directory.path().join("data");
     let restoring = listener.restore(async |backup| {
         let log = FileLog::open(&data)?;
         restore_backup::<Raft, _>("counters", backup, &new, (1.into(), log), Sum::default()).await
     });
     let restore = format!("restore {path}");
-    let (state, (code, told)) = tokio::join!(restoring, quorate(&address, &restore));
+    let (state, (code, output)) = tokio::join!(restoring, quorate(&address, &restore));
     assert_eq!(state.0, 1);
-    assert!(code == 0 && told.contains("has begun with the backup"), "{told}");
+    assert!(code == 0 && output.contains("has begun with the backup"), "{output}");
 
-    let (code, told) = quorate("", &format!("log verify {}", data.display())).await;
-    assert!(code == 0 && told.contains("clean: store"), "{told}");
+    let (code, output) = quorate("", &format!("log verify {}", data.display())).await;
+    assert!(code == 0 && output.contains("clean: store"), "{output}");
     let (code, json) = quorate("", &format!("--json log verify {}", data.display())).await;
     assert!(code == 0 && json.starts_with('{'), "{json}");
     let (code, refused) = quorate("", &format!("log verify {path}")).await;
@@ -225,26 +228,26 @@ async fn a_backup_begins_a_new_cluster() {
 }
 
 #[tokio::test]
-async fn a_local_backup_needs_no_leader() {
+async fn local_backup_without_leader_succeeds() {
     let network = LocalNetwork::new();
     let nodes = cluster_on(&network).await;
     let applied = nodes[0].0.take_snapshot().await.unwrap();
     network.isolate(1);
     wait_for("node 1 has no leader", || nodes[0].0.known_leader().is_none()).await;
-    let (address, folder) = (endpoints(&nodes[..1]), tempfile::tempdir().unwrap());
-    let backup = format!("backup {}", folder.path().join("counters").display());
+    let (address, directory) = (endpoints(&nodes[..1]), tempfile::tempdir().unwrap());
+    let backup = format!("backup {}", directory.path().join("counters").display());
 
     let (code, refused) = quorate(&address, &backup).await;
     assert!(code == 1 && refused.contains("--local backs up without a leader"), "{refused}");
-    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0);
-    let (code, told) = quorate(&address, &format!("{backup} --local")).await;
-    assert_eq!(code, 0, "{told}");
-    let checked = json::printed("", &format!("{backup} --check")).await;
+    assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 0);
+    let (code, output) = quorate(&address, &format!("{backup} --local")).await;
+    assert_eq!(code, 0, "{output}");
+    let checked = json::json_output("", &format!("{backup} --check")).await;
     assert!(checked["index"].as_u64() >= Some(applied.0), "{checked}");
 }
 
 #[tokio::test]
-async fn a_shell_completes_commands_and_options() {
+async fn completions_cover_commands_and_options() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let (code, script) = quorate("", &format!("completions {shell}")).await;
         assert!(code == 0 && script.contains("promote") && script.contains("learner"), "{shell}: {script}");

@@ -18,30 +18,30 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::{PATIENCE, QUORATE};
+use crate::{QUORATE, TIMEOUT};
 
 const SECRET: &str = "what the service's clients know";
 const PASSWORD: &str = "what-readers-of-the-page-know";
 
 /// The running processes of the example service, and their working directory.
-struct Day {
+struct Deployment {
     nodes: BTreeMap<u64, Process>,
-    folder: TempDir,
+    directory: TempDir,
     first_port: u16,
 }
 
-impl Day {
+impl Deployment {
     fn begin() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        write(folder.path().join("service.secret"), SECRET).unwrap();
-        write(folder.path().join("operator.secret"), "what only operators know").unwrap();
-        write(folder.path().join("members.secret"), "what only the members know").unwrap();
-        write(folder.path().join("page.secret"), format!("{PASSWORD}\n")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        write(directory.path().join("service.secret"), SECRET).unwrap();
+        write(directory.path().join("operator.secret"), "what only operators know").unwrap();
+        write(directory.path().join("members.secret"), "what only the members know").unwrap();
+        write(directory.path().join("page.secret"), format!("{PASSWORD}\n")).unwrap();
         // Below the range of ephemeral ports.
         let ranges = (0..400).map(|range| 10_000 + 50 * ((id() as u16 + range) % 400));
         let is_free =
             |first: &u16| (*first..first + 30).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
-        Self { folder, first_port: ranges.into_iter().find(is_free).unwrap(), nodes: BTreeMap::new() }
+        Self { directory, first_port: ranges.into_iter().find(is_free).unwrap(), nodes: BTreeMap::new() }
     }
 
     fn address(&self, id: u64) -> String {
@@ -53,7 +53,7 @@ impl Day {
         assert!(program.exists(), "`cargo test -p quorate-cli` builds the example, `--test` does not");
         let mut service = Command::new(program);
         service.args([cluster, &id.to_string()]).env("PORT", self.first_port.to_string());
-        service.current_dir(&self.folder).stdin(Stdio::null());
+        service.current_dir(&self.directory).stdin(Stdio::null());
         service
     }
 
@@ -75,24 +75,24 @@ impl Day {
                 .env("QUORATE_ENDPOINTS", endpoints.join(","))
                 .env("QUORATE_SECRET_FILE", "operator.secret");
             let ended =
-                quorate.args(arguments.split(' ')).current_dir(&self.folder).stdin(Stdio::null()).output();
+                quorate.args(arguments.split(' ')).current_dir(&self.directory).stdin(Stdio::null()).output();
             let ended = ended.unwrap();
-            let said = [ended.stdout, ended.stderr].map(|text| String::from_utf8(text).unwrap()).concat();
-            if ended.status.success() && said.contains(wanted) {
+            let output = [ended.stdout, ended.stderr].map(|text| String::from_utf8(text).unwrap()).concat();
+            if ended.status.success() && output.contains(wanted) {
                 return;
             }
-            assert!(begun.elapsed() < PATIENCE, "quorate {arguments}: {said}");
+            assert!(begun.elapsed() < TIMEOUT, "quorate {arguments}: {output}");
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
     /// Sends a GET request with `headers` to the status page of node 1, and returns the response.
     fn page(&self, path: &str, headers: &str) -> String {
-        let (mut page, mut answer) = (TcpStream::connect(self.address(21)).unwrap(), String::new());
+        let (mut page, mut response) = (TcpStream::connect(self.address(21)).unwrap(), String::new());
         page.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").as_bytes())
             .unwrap();
-        page.read_to_string(&mut answer).unwrap();
-        answer
+        page.read_to_string(&mut response).unwrap();
+        response
     }
 
     fn client(&self, cluster: &str) -> Client<Sum> {
@@ -118,70 +118,83 @@ fn count(runtime: &Runtime, client: Client<Sum>, ends: Arc<AtomicBool>) -> JoinH
 }
 
 #[test]
-fn a_day_loses_nothing() {
-    let (mut day, runtime, ends) = (Day::begin(), Runtime::new().unwrap(), Arc::<AtomicBool>::default());
-    (1..=3).for_each(|id| day.start("counters", id, &[]));
-    day.quorate(&[1, 2, 3], "status", "No problems.");
-    let client = runtime.block_on(async { day.client("counters") });
+fn runbook_under_load_loses_no_acknowledged_write() {
+    let (mut deployment, runtime, ends) =
+        (Deployment::begin(), Runtime::new().unwrap(), Arc::<AtomicBool>::default());
+    (1..=3).for_each(|id| deployment.start("counters", id, &[]));
+    deployment.quorate(&[1, 2, 3], "status", "No problems.");
+    let client = runtime.block_on(async { deployment.client("counters") });
     let counting = count(&runtime, client, ends.clone());
 
-    day.start("counters", 4, &["join"]);
-    day.quorate(&[1, 2, 3], &format!("add 4 {}", day.address(4)), "Node 4 is a member with a vote.");
+    deployment.start("counters", 4, &["join"]);
+    deployment.quorate(
+        &[1, 2, 3],
+        &format!("add 4 {}", deployment.address(4)),
+        "Node 4 is a member with a vote.",
+    );
 
     for path in ["/", "/status.json", "/metrics"] {
-        let refused = day.page(path, "");
+        let refused = deployment.page(path, "");
         assert!(refused.starts_with("HTTP/1.1 401") && !refused.contains("counters"), "{refused}");
-        assert!(day.page(path, &format!("Authorization: Bearer {PASSWORD}\r\n")).starts_with("HTTP/1.1 200"));
+        assert!(
+            deployment
+                .page(path, &format!("Authorization: Bearer {PASSWORD}\r\n"))
+                .starts_with("HTTP/1.1 200")
+        );
     }
-    assert!(day.page("/health", "").starts_with("HTTP/1.1 200"));
+    assert!(deployment.page("/health", "").starts_with("HTTP/1.1 200"));
 
-    day.kill(2, "-KILL");
-    for told in [
-        &format!("{}  out of reach", day.address(2)),
-        &format!("Node 2 does not answer at {}", day.address(2)),
+    deployment.kill(2, "-KILL");
+    for output in [
+        &format!("{}  out of reach", deployment.address(2)),
+        &format!("Node 2 does not answer at {}", deployment.address(2)),
         "It is gone for good:         quorate remove 2\n",
     ] {
-        day.quorate(&[1, 2, 3, 4], "status", told);
+        deployment.quorate(&[1, 2, 3, 4], "status", output);
     }
-    day.quorate(&[1, 3, 4], "remove 2 --yes", "");
-    day.start("counters", 5, &["join"]);
-    day.quorate(&[1, 3, 4], &format!("add 5 {}", day.address(5)), "Node 5 is a member with a vote.");
+    deployment.quorate(&[1, 3, 4], "remove 2 --yes", "");
+    deployment.start("counters", 5, &["join"]);
+    deployment.quorate(
+        &[1, 3, 4],
+        &format!("add 5 {}", deployment.address(5)),
+        "Node 5 is a member with a vote.",
+    );
 
-    let before = runtime.block_on(async { day.client("counters").query(&()).await.unwrap() });
-    day.quorate(&[1, 3, 4], "backup counters.backup", "");
+    let before = runtime.block_on(async { deployment.client("counters").query(&()).await.unwrap() });
+    deployment.quorate(&[1, 3, 4], "backup counters.backup", "");
 
     for id in [1, 3, 4, 5] {
-        day.kill(id, "-TERM");
-        day.start("counters", id, if id > 3 { &["join"] } else { &[] });
-        day.quorate(&[1, 3, 4, 5], "status", "No problems.");
+        deployment.kill(id, "-TERM");
+        deployment.start("counters", id, if id > 3 { &["join"] } else { &[] });
+        deployment.quorate(&[1, 3, 4, 5], "status", "No problems.");
     }
     ends.store(true, Relaxed);
     let (acknowledged, unknown) = runtime.block_on(counting).unwrap();
-    let counted = runtime.block_on(async { day.client("counters").query(&()).await.unwrap() });
+    let counted = runtime.block_on(async { deployment.client("counters").query(&()).await.unwrap() });
     assert!(
         (acknowledged..=acknowledged + unknown).contains(&counted),
         "{acknowledged} + {unknown}: {counted}"
     );
 
-    [1, 3, 4, 5].into_iter().for_each(|id| day.kill(id, "-KILL"));
-    (1..=3).for_each(|id| day.start("counters-2", id, &["restore", "counters"]));
-    day.quorate(&[1, 2, 3], "restore counters.backup", "");
-    day.quorate(&[1, 2, 3], "status", "No problems.");
-    let restored = runtime.block_on(async { day.client("counters-2").query(&()).await.unwrap() });
+    [1, 3, 4, 5].into_iter().for_each(|id| deployment.kill(id, "-KILL"));
+    (1..=3).for_each(|id| deployment.start("counters-2", id, &["restore", "counters"]));
+    deployment.quorate(&[1, 2, 3], "restore counters.backup", "");
+    deployment.quorate(&[1, 2, 3], "status", "No problems.");
+    let restored = runtime.block_on(async { deployment.client("counters-2").query(&()).await.unwrap() });
     assert!(before > 0 && (before..=counted).contains(&restored), "{before}, {restored}, {counted}");
 }
 
 #[test]
-fn the_service_does_not_start_without_a_password_for_its_page() {
-    let day = Day::begin();
-    let refusal = || {
-        let ended = day.service("counters", 1).output().unwrap();
+fn service_without_page_password_fails_to_start() {
+    let deployment = Deployment::begin();
+    let startup_error = || {
+        let ended = deployment.service("counters", 1).output().unwrap();
         assert!(!ended.status.success());
         String::from_utf8(ended.stderr).unwrap()
     };
-    let file = day.folder.path().join("page.secret");
+    let file = deployment.directory.path().join("page.secret");
     write(&file, " \n").unwrap();
-    assert!(refusal().contains("cannot read the page's password from page.secret: it is empty"));
+    assert!(startup_error().contains("cannot read the page's password from page.secret: it is empty"));
     remove_file(file).unwrap();
-    assert!(refusal().contains("cannot read the page's password from page.secret: No such file"));
+    assert!(startup_error().contains("cannot read the page's password from page.secret: No such file"));
 }

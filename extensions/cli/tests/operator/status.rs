@@ -5,12 +5,12 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::{PATIENCE, QUORATE, cluster, endpoints, of_operator, until, wait_for};
+use crate::{QUORATE, TIMEOUT, cluster, endpoints, operator_command, run_until, wait_for};
 
 const SUSPICION: &str = "node 3 at 10.0.0.3:7000 is suspected to be dead: silent for 10 s";
 
 #[tokio::test]
-async fn the_newest_warnings_of_the_leader_are_shown_and_are_no_problems() {
+async fn status_shows_newest_leader_warnings_not_as_problems() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..3]);
     for (node, _) in &nodes[..3] {
@@ -18,7 +18,7 @@ async fn the_newest_warnings_of_the_leader_are_shown_and_are_no_problems() {
         node.note(format!("{SUSPICION}\x1b[2J\nNo problems?"));
         wait_for("the notes", || node.status().notes.iter().any(|note| note.starts_with(SUSPICION))).await;
     }
-    let (code, status) = until(&endpoints, "status", "No problems.\n").await;
+    let (code, status) = run_until(&endpoints, "status", "No problems.\n").await;
     let leader = status.split(' ').nth(1).unwrap();
     let (_, warnings) =
         status.split_once(&format!("\n\nWarnings of node {leader}, the newest last (")).expect(&status);
@@ -36,15 +36,15 @@ async fn failed_snapshot_of_any_member_is_a_problem() {
         "a snapshot could not be taken, so the log keeps growing until one succeeds: no room".to_owned(),
     );
     let problem = "cannot take a snapshot, so its log keeps growing: no room.";
-    let (_, status) = until(&endpoints(&nodes[..3]), "status", problem).await;
+    let (_, status) = run_until(&endpoints(&nodes[..3]), "status", problem).await;
     assert!(!status.contains("No problems"), "{status}");
 }
 
 #[tokio::test]
-async fn watch_shows_what_changes_until_its_reader_has_gone() {
+async fn watch_prints_updates_until_broken_pipe() {
     let nodes = cluster().await;
     for (arguments, each_time) in [("watch", "NODE  ADDRESS"), ("watch --json", r#"[{"endpoint":"#)] {
-        let (mut command, _secret) = of_operator(QUORATE, &endpoints(&nodes[..1]));
+        let (mut command, _secret) = operator_command(QUORATE, &endpoints(&nodes[..1]));
         let mut watch = command.args(arguments.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
         let mut shows = async |wanted: &str| loop {
@@ -54,11 +54,11 @@ async fn watch_shows_what_changes_until_its_reader_has_gone() {
                 break;
             }
         };
-        timeout(PATIENCE, shows(each_time)).await.unwrap();
-        let news = format!("news for {arguments}.");
-        nodes[0].0.note(news.clone());
-        timeout(PATIENCE, shows(&news)).await.unwrap();
+        timeout(TIMEOUT, shows(each_time)).await.unwrap();
+        let warning = format!("news for {arguments}.");
+        nodes[0].0.note(warning.clone());
+        timeout(TIMEOUT, shows(&warning)).await.unwrap();
         drop(lines);
-        assert!(timeout(PATIENCE, watch.wait()).await.unwrap().unwrap().success());
+        assert!(timeout(TIMEOUT, watch.wait()).await.unwrap().unwrap().success());
     }
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::timeout;
 
-use crate::{PATIENCE, QUORATE, cluster, cluster_on, endpoints, of_operator, wait_for};
+use crate::{QUORATE, TIMEOUT, cluster, cluster_on, endpoints, operator_command, wait_for};
 
 /// A `quorate` process on a pseudo-terminal.
 struct Terminal {
@@ -18,19 +18,19 @@ struct Terminal {
 }
 
 /// Returns true if `script` is installed. Otherwise prints that `test` is skipped.
-fn is_there(test: &str) -> bool {
+fn has_terminal(test: &str) -> bool {
     let version = std::process::Command::new("script").arg("--version").output();
-    let is_there =
+    let has_terminal =
         version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("util-linux"));
-    if !is_there {
+    if !has_terminal {
         println!("skipped: {test}: `script` of util-linux is not installed");
     }
-    is_there
+    has_terminal
 }
 
 impl Terminal {
     fn run(endpoints: &str, arguments: &str) -> Self {
-        let (mut script, secret) = of_operator("script", endpoints);
+        let (mut script, secret) = operator_command("script", endpoints);
         script.args([
             "--quiet",
             "--return",
@@ -54,7 +54,7 @@ impl Terminal {
             }
             true
         };
-        let shows = timeout(PATIENCE, reading).await;
+        let shows = timeout(TIMEOUT, reading).await;
         shows.unwrap_or_else(|_| panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.shown)))
     }
 
@@ -77,23 +77,23 @@ impl Terminal {
 }
 
 #[tokio::test]
-async fn a_risky_removal_is_made_after_a_yes_only() {
-    if !is_there("a_risky_removal_is_made_after_a_yes_only") {
+async fn risky_removal_proceeds_only_after_confirmation() {
+    if !has_terminal("risky_removal_proceeds_only_after_confirmation") {
         return;
     }
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..2]);
-    let asked =
+    let prompt =
         async || Terminal::showing(&endpoints, "remove 3", "stops the cluster. Continue? [y/N] ").await;
     for answer in ["", "n"] {
-        let mut terminal = asked().await;
+        let mut terminal = prompt().await;
         terminal.enter(answer).await;
         assert!(terminal.shows("quorate: nothing was changed").await);
         assert_eq!(terminal.script.wait().await.unwrap().code(), Some(1));
         assert!(nodes[0].0.status().membership.is_voter(NodeId(3)));
     }
     for _ in 0..10 {
-        let mut terminal = asked().await;
+        let mut terminal = prompt().await;
         terminal.enter("y").await;
         if !terminal.shows("it did not happen").await {
             break;
@@ -103,14 +103,14 @@ async fn a_risky_removal_is_made_after_a_yes_only() {
 }
 
 #[tokio::test]
-async fn long_work_shows_its_progress() {
-    if !is_there("long_work_shows_its_progress") {
+async fn backup_and_catch_up_show_progress_bars() {
+    if !has_terminal("backup_and_catch_up_show_progress_bars") {
         return;
     }
     let network = LocalNetwork::new();
     let nodes = cluster_on(&network).await;
-    let (endpoints, folder) = (endpoints(&nodes[..3]), tempfile::tempdir().unwrap());
-    let backup = format!("backup {}", folder.path().join("counters").display());
+    let (endpoints, directory) = (endpoints(&nodes[..3]), tempfile::tempdir().unwrap());
+    let backup = format!("backup {}", directory.path().join("counters").display());
     let mut terminal = Terminal::showing(&endpoints, &format!("{backup} --overwrite"), " B of ").await;
     assert!(terminal.shows("backup of cluster counters").await);
 

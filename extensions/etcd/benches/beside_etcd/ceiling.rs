@@ -28,9 +28,9 @@ use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
+use crate::buffered_stream::BufferedStream;
 use crate::client::{VALUE, WATCHERS};
 use crate::majority::Majority;
-use crate::outbox::Outbox;
 use crate::{Failure, process};
 
 /// Response header with the same encoded length as a member's.
@@ -49,25 +49,25 @@ fn majority() -> MutexGuard<'static, Option<Majority>> {
 /// Reports the listening port to the parent process, and serves until the benchmark ends.
 pub async fn serve(storage: Option<Majority>) -> Result<(), Failure> {
     *majority() = storage;
-    let (listener, mut orders) = (TcpListener::bind("127.0.0.1:0").await?, process::orders());
+    let (listener, mut commands) = (TcpListener::bind("127.0.0.1:0").await?, process::orders());
     process::answer(listener.local_addr()?.port());
     loop {
         tokio::select! {
             accepted = listener.accept() => drop(tokio::spawn(connection(accepted?.0))),
-            None = orders.recv() => return Ok(()),
+            None = commands.recv() => return Ok(()),
         }
     }
 }
 
 async fn connection(stream: TcpStream) -> Result<(), Failure> {
     stream.set_nodelay(true)?;
-    let outbox = Outbox::new(stream);
-    let io = TokioIo::new(outbox.clone());
-    let connection = Builder::new(TokioExecutor::new()).serve_connection(io, service_fn(answer));
-    outbox.drive(pin!(connection)).await
+    let buffered_stream = BufferedStream::new(stream);
+    let io = TokioIo::new(buffered_stream.clone());
+    let connection = Builder::new(TokioExecutor::new()).serve_connection(io, service_fn(handle));
+    buffered_stream.drive(pin!(connection)).await
 }
 
-async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Body>, Infallible> {
+async fn handle(request: hyper::Request<Incoming>) -> Result<hyper::Response<Body>, Infallible> {
     if request.uri().path().ends_with("/Watch") {
         return Ok(watch(request));
     }
@@ -81,9 +81,9 @@ async fn answer(request: hyper::Request<Incoming>) -> Result<hyper::Response<Bod
         Ok(RangeResponse { header: Some(HEADER), kvs: vec![pair], more: false, count: 1 })
     };
     Ok(if request.uri().path().ends_with("/Put") {
-        Grpc::new(ProstCodec::default()).unary(AtOnce(put), request).await
+        Grpc::new(ProstCodec::default()).unary(Immediate(put), request).await
     } else {
-        Grpc::new(ProstCodec::default()).unary(AtOnce(get), request).await
+        Grpc::new(ProstCodec::default()).unary(Immediate(get), request).await
     })
 }
 
@@ -124,9 +124,9 @@ fn watch(call: hyper::Request<Incoming>) -> hyper::Response<Body> {
 }
 
 /// A unary gRPC method that responds without awaiting anything.
-struct AtOnce<Q, A>(fn(Q) -> io::Result<A>);
+struct Immediate<Q, A>(fn(Q) -> io::Result<A>);
 
-impl<Q, A> Service<Request<Q>> for AtOnce<Q, A> {
+impl<Q, A> Service<Request<Q>> for Immediate<Q, A> {
     type Response = Response<A>;
     type Error = Status;
     type Future = Ready<Result<Response<A>, Status>>;

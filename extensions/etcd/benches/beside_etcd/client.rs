@@ -64,15 +64,15 @@ impl Client {
     /// Puts a key and returns the new revision.
     pub async fn put(&self, key: String, value: &'static [u8]) -> Result<i64, Failure> {
         let put = PutRequest { key: key.into(), value: Bytes::from_static(value), ..PutRequest::default() };
-        let answer: PutResponse = self.call("/etcdserverpb.KV/Put", put).await?;
-        Ok(answer.header.ok_or("an answer has no header")?.revision)
+        let response: PutResponse = self.call("/etcdserverpb.KV/Put", put).await?;
+        Ok(response.header.ok_or("a response has no header")?.revision)
     }
 
     /// Reads a range linearizably and returns the number of keys received.
     pub async fn range(&self, key: String, range_end: &'static str) -> Result<usize, Failure> {
         let range = RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() };
-        let answer: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
-        Ok(answer.kvs.len())
+        let response: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
+        Ok(response.kvs.len())
     }
 
     /// Compacts all history, so that every round starts with the same amount.
@@ -100,12 +100,12 @@ pub async fn put_all(
     key: fn(usize) -> String,
     value: &'static [u8],
 ) -> Result<(), Failure> {
-    let (turns, mut running) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    let (counter, mut running) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
     for client in clients {
-        let turns = turns.clone();
+        let counter = counter.clone();
         running.spawn(async move {
-            while let Some(turn) = Some(turns.fetch_add(1, Relaxed)).filter(|turn| *turn < keys) {
-                client.put(key(turn), value).await?;
+            while let Some(index) = Some(counter.fetch_add(1, Relaxed)).filter(|index| *index < keys) {
+                client.put(key(index), value).await?;
             }
             Ok(())
         });

@@ -9,20 +9,20 @@ use crate::client::{Client, VALUE, put_all};
 use crate::median::median;
 use crate::rounds::rate;
 use crate::servers::{Program, Servers};
-use crate::{Effort, Failure, heading, runtime};
+use crate::{Failure, Parameters, heading, runtime};
 
 const LARGE_VALUE: &[u8] = &[7; 1000];
 const WRITERS: usize = 256;
-const SYNC_PAUSE: Duration = Duration::from_millis(5);
+const SYNC_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns a distinct pseudo-random key of 16 bytes for each `index`.
-fn key(turn: usize) -> String {
-    format!("{:016x}", (turn as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+fn key(index: usize) -> String {
+    format!("{:016x}", (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 /// Prints the result table. Each program gets a new cluster, and only 1 cluster runs at a time.
-pub fn measure(programs: &[Program], effort: &Effort) -> Result<(), Failure> {
-    println!("\n{} keys of 1 kB; memory is that of the member with the most:", rate(effort.keys as f64));
+pub fn measure(programs: &[Program], parameters: &Parameters) -> Result<(), Failure> {
+    println!("\n{} keys of 1 kB; memory is that of the member with the most:", rate(parameters.keys as f64));
     heading(&[
         "server",
         "puts per second that fill it",
@@ -33,31 +33,31 @@ pub fn measure(programs: &[Program], effort: &Effort) -> Result<(), Failure> {
         "slowest sync of a plain file meanwhile",
         "slowest put in as much time without a list",
     ]);
-    programs.iter().try_for_each(|program| row(&Servers::cluster(program)?, effort))
+    programs.iter().try_for_each(|program| row(&Servers::cluster(program)?, parameters))
 }
 
-fn row(servers: &Servers, effort: &Effort) -> Result<(), Failure> {
+fn row(servers: &Servers, parameters: &Parameters) -> Result<(), Failure> {
     let runtime = runtime()?;
     let writers = runtime.block_on(async { Client::many(&servers.leader().await?, WRITERS).await })?;
     let begin = Instant::now();
-    runtime.block_on(put_all(writers, effort.keys, key, LARGE_VALUE))?;
-    let filled = rate(effort.keys as f64 / begin.elapsed().as_secs_f64());
-    servers.settle(effort.settling_max)?;
+    runtime.block_on(put_all(writers, parameters.keys, key, LARGE_VALUE))?;
+    let filled = rate(parameters.keys as f64 / begin.elapsed().as_secs_f64());
+    servers.settle(parameters.settle_timeout)?;
     let resident = servers.gigabytes("VmRSS:")?;
     let (mut seconds, mut during, mut synced, mut without) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..effort.rounds {
+    for _ in 0..parameters.rounds {
         let url = runtime.block_on(servers.leader())?;
         let (time, slowest_put, slowest_sync) =
-            beside_puts(&url, || runtime.block_on(list(&url, effort.keys)))?;
+            with_concurrent_puts(&url, || runtime.block_on(list(&url, parameters.keys)))?;
         seconds.push(time.as_secs_f64());
         during.push(slowest_put);
         synced.push(slowest_sync);
-        servers.settle(effort.settling_max)?;
+        servers.settle(parameters.settle_timeout)?;
         let wait = || {
             thread::sleep(time);
             Ok(())
         };
-        without.push(beside_puts(&url, wait)?.1);
+        without.push(with_concurrent_puts(&url, wait)?.1);
     }
     let (name, peak, seconds) = (servers.name, servers.gigabytes("VmHWM:")?, median(&seconds));
     let [during, synced, without] = [during, synced, without]
@@ -76,7 +76,7 @@ async fn list(url: &str, keys: usize) -> Result<(), Failure> {
 
 /// Runs `work` while another client sends puts from its own thread and connection. Returns the duration of `work`, the highest put
 /// latency, and the highest latency of a plain file sync.
-fn beside_puts(
+fn with_concurrent_puts(
     url: &str,
     work: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(Duration, Duration, Duration), Failure> {
@@ -109,9 +109,9 @@ fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
     file.write_all_at(VALUE, 0).and_then(|()| file.sync_all())?;
     while !is_done.load(Relaxed) {
         let begin = Instant::now();
-        thread::sleep(SYNC_PAUSE);
+        thread::sleep(SYNC_INTERVAL);
         file.write_all_at(VALUE, 0).and_then(|()| file.sync_data())?;
-        slowest = slowest.max(begin.elapsed().saturating_sub(SYNC_PAUSE));
+        slowest = slowest.max(begin.elapsed().saturating_sub(SYNC_INTERVAL));
     }
     Ok(slowest)
 }

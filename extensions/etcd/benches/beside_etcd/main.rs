@@ -14,6 +14,8 @@
 #![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
 #![allow(clippy::cast_precision_loss, reason = "figures for people")]
 
+#[path = "../../src/server/buffered_stream.rs"]
+mod buffered_stream;
 mod ceiling;
 mod client;
 mod list;
@@ -23,8 +25,6 @@ mod load;
 mod majority;
 #[path = "../../../../benches/shared/median.rs"]
 mod median;
-#[path = "../../src/outbox.rs"]
-mod outbox;
 #[allow(dead_code, reason = "shared with other benchmarks")]
 #[path = "../../../../benches/shared/process.rs"]
 mod process;
@@ -48,7 +48,7 @@ use servers::{Program, Servers};
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Sizes and durations of the measurements, from the command line.
-struct Effort {
+struct Parameters {
     rounds: usize,
     /// Duration of each request measurement.
     time: Duration,
@@ -59,14 +59,14 @@ struct Effort {
     /// Number of keys in the list measurement.
     keys: usize,
     /// Maximum time to wait for the servers to become idle between measurements.
-    settling_max: Duration,
+    settle_timeout: Duration,
 }
 
-impl Effort {
+impl Parameters {
     fn read() -> Result<Self, Failure> {
         let is_short = env::args().any(|argument| argument == "--short");
         let option = |name, whole: &str, short: &str| {
-            told(name).unwrap_or_else(|| if is_short { short } else { whole }.to_owned())
+            option_value(name).unwrap_or_else(|| if is_short { short } else { whole }.to_owned())
         };
         Ok(Self {
             rounds: option("--rounds", "5", "1").parse()?,
@@ -78,13 +78,13 @@ impl Effort {
             watchers: option("--watchers", "1000", "20").parse()?,
             puts: option("--puts", "1000", "50").parse()?,
             keys: option("--keys", "1000000", "500").parse()?,
-            settling_max: Duration::from_secs(if is_short { 0 } else { 60 }),
+            settle_timeout: Duration::from_secs(if is_short { 0 } else { 60 }),
         })
     }
 }
 
 /// Returns the value of the command-line option `name`.
-fn told(name: &str) -> Option<String> {
+fn option_value(name: &str) -> Option<String> {
     env::args().skip_while(|argument| argument != name).nth(1)
 }
 
@@ -94,10 +94,10 @@ fn runtime() -> Result<Runtime, Failure> {
 
 /// Returns the programs to compare: `quorate-etcd`, and etcd if it is installed.
 fn programs() -> Result<Vec<Program>, Failure> {
-    let engine = format!("--engine={}", told("--engine").unwrap_or_else(|| "raft".to_owned()));
+    let engine = format!("--engine={}", option_value("--engine").unwrap_or_else(|| "raft".to_owned()));
     let ours = env!("CARGO_BIN_EXE_quorate-etcd").to_owned();
     let mut programs = vec![Program { name: "quorate-etcd", path: ours, flag: engine }];
-    let path = told("--etcd").unwrap_or_else(|| "etcd".to_owned());
+    let path = option_value("--etcd").unwrap_or_else(|| "etcd".to_owned());
     match Command::new(&path).arg("--version").output() {
         Ok(version) => {
             println!("{}", String::from_utf8_lossy(&version.stdout).lines().next().unwrap_or_default());
@@ -108,7 +108,7 @@ fn programs() -> Result<Vec<Program>, Failure> {
                 flag: format!("--quota-backend-bytes={}", 8_u64 << 30),
             });
         }
-        Err(error) if told("--etcd").is_some() => return Err(format!("{path}: {error}").into()),
+        Err(error) if option_value("--etcd").is_some() => return Err(format!("{path}: {error}").into()),
         Err(_) => println!("etcd is not installed: the comparison with it is skipped"),
     }
     Ok(programs)
@@ -136,13 +136,13 @@ fn machine() -> Result<String, Failure> {
 fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
         let majority = match &arguments[..] {
-            [folder] => return Ok(majority::follow(Path::new(folder))?),
-            [folder, follower_port] => Some(Majority::with(follower_port, Path::new(folder))?),
+            [directory] => return Ok(majority::follow(Path::new(directory))?),
+            [directory, follower_port] => Some(Majority::with(follower_port, Path::new(directory))?),
             _ => None,
         };
         return runtime()?.block_on(ceiling::serve(majority));
     }
-    let (effort, only) = (Effort::read()?, told("--only"));
+    let (parameters, only) = (Parameters::read()?, option_value("--only"));
     if only.as_ref().is_some_and(|only| !["requests", "latency", "watchers", "list"].contains(&only.as_str()))
     {
         return Err("--only: write requests, latency, watchers or list".into());
@@ -154,19 +154,19 @@ fn main() -> Result<(), Failure> {
         let mut all = programs.iter().map(Servers::cluster).collect::<Result<Vec<_>, _>>()?;
         all.push(Servers::ceiling()?);
         if is_chosen("requests") {
-            requests::measure(&all, &effort)?;
+            requests::measure(&all, &parameters)?;
         }
         if is_chosen("watchers") {
-            watchers::measure(&all, &effort)?;
+            watchers::measure(&all, &parameters)?;
         }
     }
     if is_chosen("latency") {
         let mut all = programs.iter().map(Servers::cluster).collect::<Result<Vec<_>, _>>()?;
         all.push(Servers::synced_ceiling()?);
-        requests::measure_lone_puts(&all, &effort)?;
+        requests::measure_sequential_puts(&all, &parameters)?;
     }
     if is_chosen("list") {
-        list::measure(&programs, &effort)?;
+        list::measure(&programs, &parameters)?;
     }
     Ok(())
 }

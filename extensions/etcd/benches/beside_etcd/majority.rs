@@ -44,10 +44,10 @@ pub struct Majority {
 }
 
 impl Majority {
-    pub fn with(follower_port: &str, folder: &Path) -> io::Result<Self> {
+    pub fn with(follower_port: &str, directory: &Path) -> io::Result<Self> {
         let follower = TcpStream::connect(format!("127.0.0.1:{follower_port}"))?;
         follower.set_nodelay(true)?;
-        Ok(Self { ring: Ring::create(&folder.join("leader"))?, follower })
+        Ok(Self { ring: Ring::create(&directory.join("leader"))?, follower })
     }
 
     /// Returns once the leader and the follower have synced `value`, which must be as long as [`VALUE`].
@@ -59,8 +59,9 @@ impl Majority {
 }
 
 /// Runs the follower: reports its port to the parent process, and syncs values until the leader disconnects.
-pub fn follow(folder: &Path) -> io::Result<()> {
-    let (listener, mut ring) = (TcpListener::bind("127.0.0.1:0")?, Ring::create(&folder.join("follower"))?);
+pub fn follow(directory: &Path) -> io::Result<()> {
+    let (listener, mut ring) =
+        (TcpListener::bind("127.0.0.1:0")?, Ring::create(&directory.join("follower"))?);
     process::answer(listener.local_addr()?.port());
     let (mut leader, mut value) = (listener.accept()?.0, [0; VALUE.len()]);
     leader.set_nodelay(true)?;

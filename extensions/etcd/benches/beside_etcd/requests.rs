@@ -8,7 +8,7 @@ use crate::load::closed_loop;
 use crate::median::median;
 use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
-use crate::{Effort, Failure, heading_with_ratios, runtime};
+use crate::{Failure, Parameters, heading_with_ratios, runtime};
 
 /// Number of keys that the requests are spread over.
 const KEYS: usize = 1000;
@@ -23,26 +23,26 @@ enum Request {
 #[derive(Clone, Default)]
 struct Costs {
     p99_ms: Vec<f64>,
-    worked_us: Vec<f64>,
+    cpu_us: Vec<f64>,
 }
 
-fn key(turn: usize) -> String {
-    format!("key-{}", turn * 7919 % KEYS)
+fn key(index: usize) -> String {
+    format!("key-{}", index * 7919 % KEYS)
 }
 
 /// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
-pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
+pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
     begin(all)?;
     for request in [Request::Put, Request::Get] {
-        effort.clients.iter().try_for_each(|clients| row(all, request, *clients, effort))?;
+        parameters.clients.iter().try_for_each(|clients| row(all, request, *clients, parameters))?;
     }
     Ok(())
 }
 
 /// Prints a result table for the puts of 1 client only.
-pub fn measure_lone_puts(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
+pub fn measure_sequential_puts(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
     begin(all)?;
-    row(all, Request::Put, 1, effort)
+    row(all, Request::Put, 1, parameters)
 }
 
 /// Puts all keys and prints the table header.
@@ -61,15 +61,15 @@ fn names(all: &[Servers]) -> Vec<&'static str> {
     all.iter().map(|servers| servers.name).collect()
 }
 
-fn row(all: &[Servers], request: Request, clients: usize, effort: &Effort) -> Result<(), Failure> {
+fn row(all: &[Servers], request: Request, clients: usize, parameters: &Parameters) -> Result<(), Failure> {
     let mut costs = vec![Costs::default(); all.len()];
-    let rounds = Rounds::run(&names(all), effort.rounds, |it| {
-        let rate = runtime()?.block_on(ask(&all[it], request, clients, effort, &mut costs[it]))?;
-        all[it].settle(effort.settling_max).map(|()| rate)
+    let rounds = Rounds::run(&names(all), parameters.rounds, |it| {
+        let rate = runtime()?.block_on(run_round(&all[it], request, clients, parameters, &mut costs[it]))?;
+        all[it].settle(parameters.settle_timeout).map(|()| rate)
     })?;
     print!("| {} | {clients} |", if request == Request::Put { "puts" } else { "linearizable gets" });
-    for (it, Costs { p99_ms, worked_us }) in costs.iter().enumerate() {
-        print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(it)), median(p99_ms), median(worked_us));
+    for (it, Costs { p99_ms, cpu_us }) in costs.iter().enumerate() {
+        print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(it)), median(p99_ms), median(cpu_us));
     }
     (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
     println!();
@@ -77,18 +77,18 @@ fn row(all: &[Servers], request: Request, clients: usize, effort: &Effort) -> Re
 }
 
 /// Runs 1 round, appends its latency and CPU time to `costs`, and returns the requests per second.
-async fn ask(
+async fn run_round(
     servers: &Servers,
     request: Request,
     clients: usize,
-    effort: &Effort,
+    parameters: &Parameters,
     costs: &mut Costs,
 ) -> Result<f64, Failure> {
     let url = servers.leader().await?;
-    let (connected, turns) = (Arc::new(Client::many(&url, clients).await?), Arc::new(AtomicUsize::new(0)));
-    let (before, asked) = (servers.worked()?, turns.clone());
-    let outcome = closed_loop(clients, effort.time, 1, move |client| {
-        let (connected, key) = (connected.clone(), key(turns.fetch_add(1, Relaxed)));
+    let (connected, counter) = (Arc::new(Client::many(&url, clients).await?), Arc::new(AtomicUsize::new(0)));
+    let (before, sent) = (servers.cpu_time()?, counter.clone());
+    let outcome = closed_loop(clients, parameters.time, 1, move |client| {
+        let (connected, key) = (connected.clone(), key(counter.fetch_add(1, Relaxed)));
         async move {
             match request {
                 Request::Put => connected[client].put(key, VALUE).await.map(drop),
@@ -98,8 +98,8 @@ async fn ask(
         }
     });
     let outcome = outcome.await?;
-    let worked = servers.worked()?.saturating_sub(before);
-    costs.worked_us.push(worked.as_secs_f64() * 1e6 / asked.load(Relaxed) as f64);
+    let cpu_time = servers.cpu_time()?.saturating_sub(before);
+    costs.cpu_us.push(cpu_time.as_secs_f64() * 1e6 / sent.load(Relaxed) as f64);
     costs.p99_ms.push(outcome.latency.ms_at(0.99));
     if request == Request::Put && !servers.is_ceiling() {
         Client::connect(&url).await?.compact().await?;

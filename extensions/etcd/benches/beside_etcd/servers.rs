@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::process::{Process, memory};
 
 /// Timeout for electing a leader. Generous, because the machine may be loaded.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The unit in which Linux reports the CPU time of a process.
 const TICK: Duration = Duration::from_millis(10);
 /// Servers count as idle if they use at most 2 ticks of CPU time in this interval.
@@ -34,7 +34,7 @@ pub struct Servers {
     urls: Vec<String>,
     members: Vec<Child>,
     ceiling: Vec<Process>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 fn url(port: u16) -> String {
@@ -44,11 +44,11 @@ fn url(port: u16) -> String {
 impl Servers {
     pub fn cluster(program: &Program) -> Result<Self, Failure> {
         let (urls, peers) = (free_ports::<3>().map(url), free_ports::<3>().map(url));
-        let (name, folder) = (program.name, TempDir::new()?);
+        let (name, directory) = (program.name, TempDir::new()?);
         let mut cluster =
-            Self { name, urls: urls.to_vec(), members: Vec::new(), ceiling: Vec::new(), folder };
+            Self { name, urls: urls.to_vec(), members: Vec::new(), ceiling: Vec::new(), directory };
         for (id, (url, peer)) in urls.iter().zip(&peers).enumerate() {
-            let data = cluster.folder.path().join(format!("n{id}"));
+            let data = cluster.directory.path().join(format!("n{id}"));
             let mut command = Command::new(&program.path);
             command.args([&program.flag, "--name", &format!("n{id}"), "--data-dir"]).arg(&data);
             command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
@@ -65,18 +65,18 @@ impl Servers {
 
     pub fn ceiling() -> Result<Self, Failure> {
         let mut process = Process::start([])?;
-        let (urls, folder) = (vec![url(process.answer()?.parse()?)], TempDir::new()?);
-        Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: vec![process], folder })
+        let (urls, directory) = (vec![url(process.answer()?.parse()?)], TempDir::new()?);
+        Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: vec![process], directory })
     }
 
     /// Starts the no-op server with a follower. A put completes once both have synced the value.
     pub fn synced_ceiling() -> Result<Self, Failure> {
-        let folder = TempDir::new()?;
-        let path = folder.path().display().to_string();
+        let directory = TempDir::new()?;
+        let path = directory.path().display().to_string();
         let mut follower = Process::start([path.clone()])?;
         let mut server = Process::start([path, follower.answer()?])?;
         let (urls, ceiling) = (vec![url(server.answer()?.parse()?)], vec![server, follower]);
-        Ok(Self { name: "ceiling with two syncs", urls, members: Vec::new(), ceiling, folder })
+        Ok(Self { name: "ceiling with two syncs", urls, members: Vec::new(), ceiling, directory })
     }
 
     pub const fn is_ceiling(&self) -> bool {
@@ -89,15 +89,15 @@ impl Servers {
             return Ok(self.urls[0].clone());
         }
         let begin = Instant::now();
-        for url in self.urls.iter().cycle().take_while(|_| begin.elapsed() < PATIENCE) {
+        for url in self.urls.iter().cycle().take_while(|_| begin.elapsed() < TIMEOUT) {
             let leads = timeout(Duration::from_secs(2), async { Client::connect(url).await?.leads().await });
             if matches!(leads.await, Ok(Ok(true))) {
                 return Ok(url.clone());
             }
             sleep(Duration::from_millis(20)).await;
         }
-        let log = fs::read_to_string(self.folder.path().join("n0.log"))?;
-        Err(format!("no member of {} leads; the first one says:\n{log}", self.name).into())
+        let log = fs::read_to_string(self.directory.path().join("n0.log"))?;
+        Err(format!("no member of {} leads; the log of the first member:\n{log}", self.name).into())
     }
 
     fn processes(&self) -> impl Iterator<Item = u32> {
@@ -105,11 +105,11 @@ impl Servers {
     }
 
     /// Returns the total CPU time of all processes.
-    pub fn worked(&self) -> Result<Duration, Failure> {
+    pub fn cpu_time(&self) -> Result<Duration, Failure> {
         let mut ticks = 0;
         for process in self.processes() {
             let status = fs::read_to_string(format!("/proc/{process}/stat"))?;
-            let (_, fields) = status.rsplit_once(") ").ok_or("the system tells no processor time")?;
+            let (_, fields) = status.rsplit_once(") ").ok_or("/proc reports no CPU time")?;
             // The fields `utime` and `stime`.
             for field in fields.split(' ').skip(11).take(2) {
                 ticks += field.parse::<u32>()?;
@@ -122,9 +122,9 @@ impl Servers {
     pub fn settle(&self, time_max: Duration) -> Result<(), Failure> {
         let begin = Instant::now();
         while begin.elapsed() < time_max {
-            let before = self.worked()?;
+            let before = self.cpu_time()?;
             thread::sleep(IDLE);
-            if self.worked()? <= before + 2 * TICK {
+            if self.cpu_time()? <= before + 2 * TICK {
                 break;
             }
         }

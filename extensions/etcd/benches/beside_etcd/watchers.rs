@@ -12,30 +12,31 @@ use crate::client::{Client, VALUE, put_all};
 use crate::median::median;
 use crate::rounds::{Rounds, rate};
 use crate::servers::Servers;
-use crate::{Effort, Failure, heading_with_ratios, runtime};
+use crate::{Failure, Parameters, heading_with_ratios, runtime};
 
 /// Number of watchers that share a connection: either on 1 stream, as in etcd's Go client, or with a stream each.
 const WATCHERS_PER_CONNECTION: usize = 100;
 const WRITERS: usize = 16;
 /// A stream that delivers nothing within this timeout has lost an event.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
-pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
+pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
     let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
     println!("\nEvents per second (µs of processor time that all members take for one):");
     heading_with_ratios(&["watchers", "on each stream"], &names);
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {
-        let (events, mut worked_us) = ((effort.watchers * effort.puts) as f64, vec![Vec::new(); all.len()]);
-        let rounds = Rounds::run(&names, effort.rounds, |it| {
-            let before = all[it].worked()?;
-            let time = runtime()?.block_on(follow(&all[it], per_stream, effort))?;
-            worked_us[it].push(all[it].worked()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
-            all[it].settle(effort.settling_max).map(|()| events / time.as_secs_f64())
+        let (events, mut cpu_us) =
+            ((parameters.watchers * parameters.puts) as f64, vec![Vec::new(); all.len()]);
+        let rounds = Rounds::run(&names, parameters.rounds, |it| {
+            let before = all[it].cpu_time()?;
+            let time = runtime()?.block_on(follow(&all[it], per_stream, parameters))?;
+            cpu_us[it].push(all[it].cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
+            all[it].settle(parameters.settle_timeout).map(|()| events / time.as_secs_f64())
         })?;
-        print!("| {} | {per_stream} |", rate(effort.watchers as f64));
-        for (it, worked_us) in worked_us.iter().enumerate() {
-            print!(" {} ({:.2}) |", rate(rounds.median(it)), median(worked_us));
+        print!("| {} | {per_stream} |", rate(parameters.watchers as f64));
+        for (it, cpu_us) in cpu_us.iter().enumerate() {
+            print!(" {} ({:.2}) |", rate(rounds.median(it)), median(cpu_us));
         }
         (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
         println!();
@@ -43,7 +44,7 @@ pub fn measure(all: &[Servers], effort: &Effort) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn follow(servers: &Servers, per_stream: usize, effort: &Effort) -> Result<Duration, Failure> {
+async fn follow(servers: &Servers, per_stream: usize, parameters: &Parameters) -> Result<Duration, Failure> {
     let (url, mut streams) = (servers.leader().await?, JoinSet::new());
     let create = WatchCreateRequest {
         key: "watched/".into(),
@@ -51,38 +52,38 @@ async fn follow(servers: &Servers, per_stream: usize, effort: &Effort) -> Result
         ..WatchCreateRequest::default()
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    for requests in vec![create; effort.watchers].chunks(WATCHERS_PER_CONNECTION) {
+    for requests in vec![create; parameters.watchers].chunks(WATCHERS_PER_CONNECTION) {
         let client = Client::connect(&url).await?;
         for requests in requests.chunks(per_stream) {
-            let mut answers = client.watch(requests.to_vec()).await?;
+            let mut responses = client.watch(requests.to_vec()).await?;
             for _ in requests {
-                hear(&mut answers).await?;
+                receive(&mut responses).await?;
             }
-            streams.spawn(count(answers, requests.len() * effort.puts));
+            streams.spawn(count(responses, requests.len() * parameters.puts));
         }
     }
     // The writers run on their own thread, so that they do not wait for the watchers.
-    let puts = effort.puts;
+    let puts = parameters.puts;
     let write = async move {
         let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
-        put_all(writers, puts, |turn| format!("watched/{turn}"), VALUE).await.map(|()| begin)
+        put_all(writers, puts, |index| format!("watched/{index}"), VALUE).await.map(|()| begin)
     };
     let begin = spawn_blocking(move || runtime()?.block_on(write)).await??;
     streams.join_all().await.into_iter().collect::<Result<(), _>>()?;
     Ok(begin.elapsed())
 }
 
-async fn count(mut answers: Streaming<WatchResponse>, mut left: usize) -> Result<(), Failure> {
+async fn count(mut responses: Streaming<WatchResponse>, mut left: usize) -> Result<(), Failure> {
     while left > 0 {
-        left = left.checked_sub(hear(&mut answers).await?.events.len()).ok_or("an event came twice")?;
+        left = left.checked_sub(receive(&mut responses).await?.events.len()).ok_or("an event came twice")?;
     }
     Ok(())
 }
 
-async fn hear(answers: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Failure> {
-    let answer = timeout(PATIENCE, answers.message()).await??.ok_or("a stream has ended")?;
-    if answer.canceled {
-        return Err(format!("a watcher was cancelled: {}", answer.cancel_reason).into());
+async fn receive(responses: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Failure> {
+    let response = timeout(TIMEOUT, responses.message()).await??.ok_or("a stream has ended")?;
+    if response.canceled {
+        return Err(format!("a watcher was cancelled: {}", response.cancel_reason).into());
     }
-    Ok(answer)
+    Ok(response)
 }

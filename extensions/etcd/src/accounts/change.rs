@@ -59,7 +59,7 @@ impl Accounts {
         if adds && self.bytes > BYTES_MAX {
             return Err(AccountRefusal::TooMany);
         }
-        if self.carry_out(change)? {
+        if self.apply(change)? {
             self.revision += 1;
             self.derive();
         }
@@ -67,7 +67,7 @@ impl Accounts {
     }
 
     /// Applies a change without updating the revision or the derived fields. Returns true if anything changed.
-    fn carry_out(&mut self, change: AccountChange) -> Result<bool, AccountRefusal> {
+    fn apply(&mut self, change: AccountChange) -> Result<bool, AccountRefusal> {
         let next = self.revision + 1;
         match change {
             AccountChange::Enable { key } => return self.enable(key),
@@ -178,10 +178,10 @@ fn add<T>(
     to: &mut BTreeMap<String, T>,
     name: String,
     value: T,
-    if_there: AccountRefusal,
+    if_exists: AccountRefusal,
 ) -> Result<(), AccountRefusal> {
     match to.entry(name) {
-        Entry::Occupied(_) => Err(if_there),
+        Entry::Occupied(_) => Err(if_exists),
         Entry::Vacant(place) => {
             place.insert(value);
             Ok(())
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_is_room_for_many_accounts_but_not_for_all_that_could_come() {
+    fn add_role_above_size_limit_is_rejected() {
         let mut accounts = Accounts::default();
         let long = |number: usize| format!("{number}{}", "x".repeat(1 << 20));
         let added = (0..100).find_map(|number| {

@@ -25,7 +25,7 @@ pub enum Caller {
 
 impl Accounts {
     /// Returns the user whose permissions restrict `caller`, or `None` if the caller is unrestricted.
-    fn asking(&self, caller: &Caller) -> Result<Option<&User>, AccountRefusal> {
+    fn restricted_user(&self, caller: &Caller) -> Result<Option<&User>, AccountRefusal> {
         if !self.is_enabled() {
             return Ok(None);
         }
@@ -45,16 +45,16 @@ impl Accounts {
     }
 
     /// Checks that the caller is authenticated, if authentication is enabled.
-    pub(crate) fn check_known(&self, caller: &Caller) -> Result<(), AccountRefusal> {
-        self.asking(caller).map(drop)
+    pub(crate) fn check_authenticated(&self, caller: &Caller) -> Result<(), AccountRefusal> {
+        self.restricted_user(caller).map(drop)
     }
 
     pub(crate) fn check_root(&self, caller: &Caller) -> Result<(), AccountRefusal> {
-        permit(self.asking(caller)?.is_none())
+        permit(self.restricted_user(caller)?.is_none())
     }
 
     pub(crate) fn check_read(&self, caller: &Caller, range: &KeyRange) -> Result<(), AccountRefusal> {
-        permit(self.asking(caller)?.is_none_or(|user| user.reads.cover(range)))
+        permit(self.restricted_user(caller)?.is_none_or(|user| user.reads.cover(range)))
     }
 
     /// Checks that the caller may read all keys attached to `leases`.
@@ -64,24 +64,24 @@ impl Accounts {
         leases: impl IntoIterator<Item = LeaseId>,
         store: &Store,
     ) -> Result<(), AccountRefusal> {
-        let Some(user) = self.asking(caller)? else { return Ok(()) };
+        let Some(user) = self.restricted_user(caller)? else { return Ok(()) };
         let mut keys = leases.into_iter().filter_map(|lease| store.lease(lease)).flat_map(|lease| lease.keys);
         permit(keys.all(|key| user.reads.cover(&key.into())))
     }
 
     /// Checks that the caller may list the roles of the user `name`. Every user may list its own roles.
-    pub(crate) fn check_user_shown(&self, caller: &Caller, shown: &str) -> Result<(), AccountRefusal> {
+    pub(crate) fn check_user_get(&self, caller: &Caller, name: &str) -> Result<(), AccountRefusal> {
         match caller {
-            Caller::Password { user, .. } | Caller::Certificate { user } if user == shown => {
-                self.check_known(caller)
+            Caller::Password { user, .. } | Caller::Certificate { user } if user == name => {
+                self.check_authenticated(caller)
             }
             _ => self.check_root(caller),
         }
     }
 
     /// Checks that the caller may list the permissions of `role`. Every user may do so for its own roles.
-    pub(crate) fn check_role_shown(&self, caller: &Caller, role: &str) -> Result<(), AccountRefusal> {
-        permit(self.asking(caller)?.is_none_or(|user| user.roles.contains(role)))
+    pub(crate) fn check_role_get(&self, caller: &Caller, role: &str) -> Result<(), AccountRefusal> {
+        permit(self.restricted_user(caller)?.is_none_or(|user| user.roles.contains(role)))
     }
 
     /// Checks that the caller may perform all reads and writes of a transaction.
@@ -91,7 +91,7 @@ impl Accounts {
         transaction: &Transaction,
         store: &Store,
     ) -> Result<(), AccountRefusal> {
-        permit(self.asking(caller)?.is_none_or(|user| user.may(transaction, store)))
+        permit(self.restricted_user(caller)?.is_none_or(|user| user.may_execute(transaction, store)))
     }
 
     /// Checks that the caller may apply `command` to `store`.
@@ -105,30 +105,30 @@ impl Accounts {
         if matches!(command, Command::Tick | Command::Elapsed { .. }) {
             return Ok(());
         }
-        let Some(user) = self.asking(caller)? else { return Ok(()) };
+        let Some(user) = self.restricted_user(caller)? else { return Ok(()) };
         permit(match command {
-            Command::Transaction(transaction) => user.may(transaction, store),
+            Command::Transaction(transaction) => user.may_execute(transaction, store),
             Command::Grant { .. } => true,
-            Command::Revoke(lease) => user.may_end(*lease, store),
-            Command::Renew(leases) => leases.iter().all(|lease| user.may_end(*lease, store)),
+            Command::Revoke(lease) => user.may_revoke(*lease, store),
+            Command::Renew(leases) => leases.iter().all(|lease| user.may_revoke(*lease, store)),
             _ => false,
         })
     }
 }
 
 impl User {
-    fn may(&self, transaction: &Transaction, store: &Store) -> bool {
+    fn may_execute(&self, transaction: &Transaction, store: &Store) -> bool {
         transaction.touches().all(|touch| match touch {
             Touch::Read(range) => self.reads.cover(&range),
             Touch::Write(range) => self.writes.cover(&range),
             // Attaching a key to a lease requires the permission to revoke the lease.
-            Touch::Attach(lease) => self.may_end(lease, store),
+            Touch::Attach(lease) => self.may_revoke(lease, store),
             _ => false,
         })
     }
 
     /// Returns true if the user may delete all keys attached to the lease.
-    fn may_end(&self, lease: LeaseId, store: &Store) -> bool {
+    fn may_revoke(&self, lease: LeaseId, store: &Store) -> bool {
         let keys = store.lease(lease).map(|lease| lease.keys);
         keys.into_iter().flatten().all(|key| self.writes.cover(&key.into()))
     }

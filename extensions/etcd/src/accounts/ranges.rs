@@ -12,14 +12,15 @@ use coordination::KeyRange;
 pub(super) struct Ranges(BTreeMap<Bytes, Option<Bytes>>);
 
 impl Ranges {
+    /// Adds the keys from `start` up to the exclusive `end`.
     pub(super) fn add(&mut self, mut start: Bytes, mut end: Option<Bytes>) {
         if end.as_ref().is_some_and(|end| *end <= start) {
             return;
         }
         let before = self.0.range::<[u8], _>((Unbounded, Included(&start[..]))).next_back();
-        if let Some((first, behind)) = before.filter(|(_, behind)| reaches(behind.as_ref(), &start)) {
+        if let Some((first, limit)) = before.filter(|(_, limit)| reaches(limit.as_ref(), &start)) {
             start = first.clone();
-            end = later(end, behind.clone());
+            end = later(end, limit.clone());
         }
         // Merge the ranges that start within the new range. Each merge may extend it over further ranges.
         while let Some((next, _)) = self.0.range::<[u8], _>((Included(&start[..]), Unbounded)).next()
@@ -31,16 +32,17 @@ impl Ranges {
         self.0.insert(start, end);
     }
 
+    /// Returns true if the set contains every key of `range`.
     pub(super) fn cover(&self, range: &KeyRange) -> bool {
         let (Included(start) | Excluded(start), end) = range.bounds() else { return false };
-        let Some((_, behind)) = self.0.range::<[u8], _>((Unbounded, Included(start))).next_back() else {
+        let Some((_, limit)) = self.0.range::<[u8], _>((Unbounded, Included(start))).next_back() else {
             return false;
         };
-        behind.as_ref().is_none_or(|behind| {
-            start < &behind[..]
+        limit.as_ref().is_none_or(|limit| {
+            start < &limit[..]
                 && match end {
-                    Included(last) => last < &behind[..],
-                    Excluded(end) => end <= &behind[..],
+                    Included(last) => last < &limit[..],
+                    Excluded(end) => end <= &limit[..],
                     Unbounded => false,
                 }
         })
@@ -52,6 +54,7 @@ fn reaches(end: Option<&Bytes>, key: &Bytes) -> bool {
     end.is_none_or(|end| end >= key)
 }
 
+/// Returns the greater of 2 range ends, where `None` is unbounded.
 fn later(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
     Some(one?.max(other?))
 }
@@ -103,7 +106,7 @@ mod tests {
     proptest! {
         /// Compares with a model that checks each key separately.
         #[test]
-        fn a_range_is_covered_if_each_of_its_keys_is(ranges in vec(range(), 0..6), asked in range()) {
+        fn cover_random_ranges_matches_per_key_model(ranges in vec(range(), 0..6), asked in range()) {
             let is_permitted = |key: &Vec<u8>| ranges.iter().any(|range| range.contains(key));
             let mut asked_keys = keys().into_iter().filter(|key| asked.contains(key)).peekable();
             prop_assume!(asked_keys.peek().is_some());
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn no_permission_covers_more_than_it_names() {
+    fn cover_range_exceeding_permissions_is_false() {
         let ranges = added(&[KeyRange::between("b", "d"), KeyRange::key("d"), KeyRange::starting_at("x")]);
         for (asked, is_covered) in [
             (KeyRange::between("b", "d"), true),

@@ -9,12 +9,11 @@ const UNITS: [(&str, f64); 7] =
 pub(super) fn duration(text: &str) -> Option<Duration> {
     let (mut rest, mut all) = (text, Duration::ZERO);
     while !rest.is_empty() {
-        let (number, behind) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let (unit, behind) =
-            behind.split_at(behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len()));
+        let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (unit, tail) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
         let (_, seconds) = UNITS.iter().find(|(name, _)| *name == unit)?;
         let part = Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()?;
-        (rest, all) = (behind, all.checked_add(part)?);
+        (rest, all) = (tail, all.checked_add(part)?);
     }
     Some(all).filter(|_| !text.is_empty())
 }

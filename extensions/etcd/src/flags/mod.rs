@@ -19,12 +19,12 @@ use tracing::Level;
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
     /// Warnings about ignored flags, to be logged at startup.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The action that the command line requests.
 #[derive(Debug)]
-pub enum Asked {
+pub enum Action {
     /// Run 1 member.
     Member(Flags),
     /// Run 3 members on this machine.
@@ -35,7 +35,7 @@ pub enum Asked {
     Text(String),
 }
 
-impl Asked {
+impl Action {
     /// Parses the arguments after the program name, and the environment.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Asked {
                 _ => {}
             }
             let entry = table::find(name).ok_or_else(|| {
-                format!("--{name} is no flag of etcd's or ours; --help lists those there are")
+                format!("--{name} is no flag of etcd or quorate-etcd; --help lists the flags")
             })?;
             let value = match value {
                 Some(value) => value,
@@ -86,7 +86,7 @@ impl Asked {
                 }
                 Some(_) => {}
                 // Kubernetes sets such variables for a service called etcd, so an unknown name is not an error.
-                None => flags.notes.push(format!("{variable} names no flag, and is ignored")),
+                None => flags.warnings.push(format!("{variable} names no flag, and is ignored")),
             }
         }
         Ok(match restored {
@@ -116,20 +116,25 @@ impl Flags {
     fn set(&mut self, entry: &'static table::Entry, value: &str, given_as: &str) -> Result<(), String> {
         let is_off = value.is_empty() || entry.is_switch && is_off(value);
         match entry.effect {
-            Effect::Some { .. } | Effect::Deprecated(_) if entry.is_switch && !is_off && !is_on(value) => {
+            Effect::Supported { .. } | Effect::Deprecated(_)
+                if entry.is_switch && !is_off && !is_on(value) =>
+            {
                 return Err(format!("{given_as} is {value:?}: write true or false"));
             }
-            Effect::Some { .. } => {
+            Effect::Supported { .. } => {
                 self.values.insert(entry.name, value.to_owned());
             }
             Effect::Deprecated(why) => {
                 // Recorded, so that the flag takes precedence over its environment variable.
                 self.values.insert(entry.name, value.to_owned());
                 if !value.is_empty() {
-                    self.notes.push(format!("{given_as} is deprecated and has no effect: {why}; remove it"));
+                    self.warnings
+                        .push(format!("{given_as} is deprecated and has no effect: {why}; remove it"));
                 }
             }
-            Effect::None(why) if !is_off => self.notes.push(format!("{given_as} has no effect here: {why}")),
+            Effect::Ignored(why) if !is_off => {
+                self.warnings.push(format!("{given_as} has no effect here: {why}"));
+            }
             Effect::Refused(remedy) if !is_off => {
                 return Err(format!("{given_as} is not supported: {remedy}"));
             }
@@ -141,7 +146,7 @@ impl Flags {
     /// Returns a flag's value or its default. An empty value counts as absent, because Helm charts write such values.
     fn value(&self, name: &str) -> &str {
         let default = || match table::find(name).map(|entry| entry.effect) {
-            Some(Effect::Some { default, .. }) => default,
+            Some(Effect::Supported { default, .. }) => default,
             _ => "",
         };
         self.given(name).unwrap_or_else(default)

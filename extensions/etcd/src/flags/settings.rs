@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate::{NodeConfig, NodeId};
-use quorate_etcd::{Announcement, Offer, Retention, ServerConfig, member_id};
+use quorate_etcd::{Announcement, PortServices, Retention, ServerConfig, member_id};
 
 use super::Flags;
 use super::duration::duration;
@@ -21,7 +21,7 @@ const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The name and URLs that the member publishes.
-    pub told: Announcement,
+    pub announcement: Announcement,
     pub data: PathBuf,
     pub engine: EngineChoice,
     pub ports: Vec<Port>,
@@ -33,7 +33,7 @@ pub struct Settings {
     /// The certificates for peer connections, if these use TLS.
     pub peer_tls: Option<PeerTlsFiles>,
     pub origin: Origin,
-    pub timing: NodeConfig,
+    pub node_config: NodeConfig,
     pub server: ServerConfig,
     pub retention: Option<Retention>,
 }
@@ -43,7 +43,7 @@ pub struct Settings {
 pub struct Port {
     pub address: String,
     pub is_encrypted: bool,
-    pub offer: Offer,
+    pub services: PortServices,
 }
 
 /// The TLS files of the client ports.
@@ -118,15 +118,16 @@ impl Settings {
             given(flag).map_or_else(|| Ok(client_listeners.clone()), |urls| list(flag, urls))?;
         let flag = "listen-metrics-urls";
         let metrics_urls = given(flag).map_or_else(|| Ok(Vec::new()), |urls| list(flag, urls))?;
-        let port = |url: &String, offer| Port {
+        let port = |url: &String, services| Port {
             address: address(url).to_owned(),
             is_encrypted: is_encrypted(url),
-            offer,
+            services,
         };
-        let ports = client_listeners.iter().map(|url| port(url, Offer::Everything));
-        let ports: Vec<_> = ports.chain(metrics_urls.iter().map(|url| port(url, Offer::Metrics))).collect();
+        let ports = client_listeners.iter().map(|url| port(url, PortServices::Everything));
+        let ports: Vec<_> =
+            ports.chain(metrics_urls.iter().map(|url| port(url, PortServices::Metrics))).collect();
         let data = flags.given("data-dir").map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
-        let timing = timing(flags)?;
+        let node_config = node_config(flags)?;
         Ok(Self {
             data,
             engine: flags.value("engine").parse()?,
@@ -136,10 +137,10 @@ impl Settings {
             peer_secret: given("peer-secret-file").map(PathBuf::from),
             peer_tls: peer_tls(flags, is_encrypted(peer_listener))?,
             origin: origin(flags, &name, &peer_urls)?,
-            server: server(flags, &timing)?,
-            timing,
+            server: server(flags, &node_config)?,
+            node_config,
             retention: retention(flags)?,
-            told: Announcement { name, peer_urls, client_urls, awaits_vote: false },
+            announcement: Announcement { name, peer_urls, client_urls, awaits_vote: false },
         })
     }
 
@@ -204,7 +205,7 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
     Ok(Origin { id: own, joins, members, cluster })
 }
 
-fn timing(flags: &Flags) -> Result<NodeConfig, String> {
+fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
     let millis = |flag: &str| {
         let value = flags.value(flag);
         let millis = value.parse().map(Duration::from_millis);
@@ -224,13 +225,13 @@ fn timing(flags: &Flags) -> Result<NodeConfig, String> {
     Ok(config)
 }
 
-fn server(flags: &Flags, timing: &NodeConfig) -> Result<ServerConfig, String> {
+fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
     let (lifetime, cost) = (flags.value("auth-token-ttl"), flags.value("bcrypt-cost"));
     let seconds = lifetime.parse::<u64>().ok().filter(|seconds| *seconds > 0);
     let seconds = seconds.ok_or_else(|| format!("--auth-token-ttl={lifetime}: write a number of seconds"))?;
     let bcrypt_cost = cost.parse::<u32>().ok().filter(|cost| (4..=31).contains(cost));
     let config = ServerConfig::default()
-        .election_timeout(timing.election_timeout_min)
+        .election_timeout(node_config.election_timeout_min)
         .token_lifetime(Duration::from_secs(seconds))
         .bcrypt_cost(
             bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,

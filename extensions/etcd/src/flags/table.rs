@@ -15,29 +15,29 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
     /// The flag is supported.
-    Some { default: &'static str, help: &'static str },
+    Supported { default: &'static str, help: &'static str },
     /// The flag is ignored for this reason. Helm charts and unit files may keep setting it.
-    None(&'static str),
+    Ignored(&'static str),
     /// The flag belongs to this server and is ignored for this reason. Its value is still validated.
     Deprecated(&'static str),
     /// The flag is rejected, with this remedy.
     Refused(&'static str),
 }
 
-const fn used(name: &'static str, default: &'static str, help: &'static str) -> Entry {
-    Entry { name, is_switch: false, effect: Effect::Some { default, help } }
+const fn supported(name: &'static str, default: &'static str, help: &'static str) -> Entry {
+    Entry { name, is_switch: false, effect: Effect::Supported { default, help } }
 }
 
-const fn used_switch(name: &'static str, default: &'static str, help: &'static str) -> Entry {
-    Entry { name, is_switch: true, effect: Effect::Some { default, help } }
+const fn supported_switch(name: &'static str, default: &'static str, help: &'static str) -> Entry {
+    Entry { name, is_switch: true, effect: Effect::Supported { default, help } }
 }
 
-const fn idle(name: &'static str, why: &'static str) -> Entry {
-    Entry { name, is_switch: false, effect: Effect::None(why) }
+const fn ignored(name: &'static str, why: &'static str) -> Entry {
+    Entry { name, is_switch: false, effect: Effect::Ignored(why) }
 }
 
-const fn idle_switch(name: &'static str, why: &'static str) -> Entry {
-    Entry { name, is_switch: true, effect: Effect::None(why) }
+const fn ignored_switch(name: &'static str, why: &'static str) -> Entry {
+    Entry { name, is_switch: true, effect: Effect::Ignored(why) }
 }
 
 const fn deprecated_switch(name: &'static str, why: &'static str) -> Entry {
@@ -56,116 +56,132 @@ const NO_FILE: &str = "the state is in memory, and the log is rewritten as it gr
 const EVERY_PEER: &str =
     "every certificate that --peer-trusted-ca-file signed is admitted; give --peer-secret-file as well";
 const ONE_PEER_CERTIFICATE: &str = "give --peer-cert-file a certificate that is valid for server and client";
-const TLS_1_3: &str = "clients and members speak TLS 1.3";
+const TLS_1_3: &str = "clients and members use TLS 1.3";
 const NO_DISCOVERY: &str = "list the members with --initial-cluster";
-const ALWAYS: &str = "it is always so";
+const ALWAYS: &str = "this is always enabled";
 const STANDARD_ERROR: &str = "lines go to standard error";
 const NO_TRACES: &str = "requests are not traced";
 const NO_VERSION_2: &str = "there is no version 2 of the interface; use version 3";
 const ONE_LOG: &str = "the log and its snapshots are in --data-dir";
 
 pub(super) const TABLE: &[Entry] = &[
-    used("name", "default", "the member's name"),
-    used("data-dir", "", "the folder of its data; NAME.etcd unless given"),
-    used("engine", "raft", "raft, multi-paxos or paxos; the same on all members"),
-    used("listen-client-urls", "http://localhost:2379", "where it accepts clients"),
-    used("advertise-client-urls", "", "where clients reach it; as --listen-client-urls unless given"),
-    used("listen-peer-urls", "http://localhost:2380", "where it accepts the other members"),
-    used("initial-advertise-peer-urls", "", "where the others reach it; as --listen-peer-urls unless given"),
-    used("peer-secret-file", "", "a secret that all members have; no other machine can pose as one"),
-    used(
+    supported("name", "default", "the member's name"),
+    supported("data-dir", "", "the data directory; NAME.etcd unless given"),
+    supported("engine", "raft", "raft, multi-paxos or paxos; the same on all members"),
+    supported("listen-client-urls", "http://localhost:2379", "the URLs to listen on for clients"),
+    supported(
+        "advertise-client-urls",
+        "",
+        "the URLs that clients connect to; as --listen-client-urls unless given",
+    ),
+    supported("listen-peer-urls", "http://localhost:2380", "the URL to listen on for other members"),
+    supported(
+        "initial-advertise-peer-urls",
+        "",
+        "the URLs that other members connect to; as --listen-peer-urls unless given",
+    ),
+    supported("peer-secret-file", "", "a file with a secret by which members authenticate each other"),
+    supported(
         "peer-cert-file",
         "",
         "the certificate for other members, for the host of its URL; read again every 10 s",
     ),
-    used("peer-key-file", "", "its private key"),
-    used("peer-trusted-ca-file", "", "the authority that signs the certificates of all members"),
-    used("initial-cluster", "", "all first members, as NAME=URL,NAME=URL; itself alone unless given"),
-    used(
+    supported("peer-key-file", "", "the private key of that certificate"),
+    supported("peer-trusted-ca-file", "", "the authority that signs the certificates of all members"),
+    supported(
+        "initial-cluster",
+        "",
+        "the initial members, as NAME=URL,NAME=URL; only this member unless given",
+    ),
+    supported(
         "initial-cluster-state",
         "new",
         "new, or existing for a member that was added with `etcdctl member add`",
     ),
-    used("initial-cluster-token", "etcd-cluster", "the cluster's name"),
-    used("heartbeat-interval", "100", "milliseconds between a leader's messages"),
-    used(
+    supported("initial-cluster-token", "etcd-cluster", "the cluster's name"),
+    supported("heartbeat-interval", "100", "milliseconds between a leader's heartbeats"),
+    supported(
         "election-timeout",
         "1000",
-        "milliseconds without one after which another member starts an election",
+        "milliseconds without a heartbeat after which another member starts an election",
     ),
-    used("auto-compaction-retention", "0", "how much history is kept, such as 30m; all of it with 0"),
-    used(
+    supported("auto-compaction-retention", "0", "how much history is kept, such as 30m; all of it with 0"),
+    supported(
         "auto-compaction-mode",
         "periodic",
-        "whether that is a time (periodic) or a number of revisions (revision)",
+        "whether the retention is a time (periodic) or a number of revisions (revision)",
     ),
-    used("listen-metrics-urls", "", "further URLs for metrics and health alone"),
-    used("cert-file", "", "the certificate for clients, in PEM; read again for each"),
-    used("key-file", "", "its private key"),
-    used("trusted-ca-file", "", "who signs the certificates that clients need; without it they need none"),
-    used_switch(
+    supported("listen-metrics-urls", "", "further URLs for metrics and health alone"),
+    supported("cert-file", "", "the certificate for clients, in PEM; read again for each connection"),
+    supported("key-file", "", "the private key of that certificate"),
+    supported(
+        "trusted-ca-file",
+        "",
+        "the authority that signs client certificates; without it, clients need no certificate",
+    ),
+    supported_switch(
         "client-cert-auth",
         "false",
         "whether clients need a certificate, which then names their user",
     ),
-    used("auth-token-ttl", "86400", "seconds for which a user stays logged in"),
-    used("bcrypt-cost", "10", "how hard passwords are to guess from their hashes, from 4 to 31"),
+    supported("auth-token-ttl", "86400", "seconds for which a user stays logged in"),
+    supported("bcrypt-cost", "10", "the bcrypt cost of password hashes, from 4 to 31"),
     deprecated_switch("busy-poll", "members do not busy-poll"),
-    used("log-level", "info", "error, warn, info, debug or trace"),
-    idle("snapshot-count", "a snapshot is taken after 256 MiB of log"),
-    idle("max-snapshots", NO_FILE),
-    idle("max-wals", NO_FILE),
-    idle("quota-backend-bytes", "there is no quota; the state must fit into memory"),
-    idle("backend-batch-interval", NO_FILE),
-    idle("backend-batch-limit", NO_FILE),
-    idle("backend-bbolt-freelist-type", NO_FILE),
-    idle("bootstrap-defrag-threshold-megabytes", NO_FILE),
-    idle_switch("txn-mode-write-with-shared-buffer", NO_FILE),
-    idle_switch("stop-grpc-service-on-defrag", NO_FILE),
-    idle("snapshot-catchup-entries", "16 MiB of log are kept behind a snapshot"),
-    idle("max-learners", "there may be 1024 members, learners included"),
-    idle("wait-cluster-ready-timeout", "clients are accepted once the cluster works"),
-    idle("downgrade-check-time", "there are no downgrades"),
-    idle("v2-deprecation", NO_VERSION_2),
-    idle("raft-read-timeout", "members notice by themselves who is silent"),
-    idle("raft-write-timeout", "members notice by themselves who is silent"),
-    idle("max-concurrent-streams", "there is no limit"),
-    idle("grpc-keepalive-min-time", "clients may ask as often as they like"),
-    idle("grpc-keepalive-interval", "silent clients are asked after 30 seconds"),
-    idle("grpc-keepalive-timeout", "silent clients have 30 seconds to answer"),
-    idle("watch-progress-notify-interval", "it is 5 seconds, as Kubernetes wants it"),
-    idle("warning-apply-duration", "nothing waits for one command"),
-    idle("warning-unary-request-duration", "slow requests are not logged"),
-    idle("compaction-batch-limit", "compaction goes along with later changes"),
-    idle("compaction-sleep-interval", "compaction goes along with later changes"),
-    idle("corrupt-check-time", "members whose data differs stop by themselves"),
-    idle("compact-hash-check-time", "members whose data differs stop by themselves"),
-    idle("feature-gates", "what it switches belongs to etcd's own storage"),
-    idle("logger", ALWAYS),
-    idle("log-format", "lines are for people"),
-    idle("log-outputs", STANDARD_ERROR),
-    idle("log-rotation-config-json", STANDARD_ERROR),
-    idle_switch("enable-log-rotation", STANDARD_ERROR),
-    idle_switch("disable-log-sampling", "no line is left out"),
-    idle("metrics", "there is one set of metrics"),
-    idle_switch("enable-distributed-tracing", NO_TRACES),
-    idle("distributed-tracing-address", NO_TRACES),
-    idle("distributed-tracing-service-name", NO_TRACES),
-    idle("distributed-tracing-instance-id", NO_TRACES),
-    idle("distributed-tracing-sampling-rate", NO_TRACES),
-    idle("auth-token", "members sign tokens with a key that they share"),
-    idle("cors", "there is no JSON interface"),
-    idle("host-whitelist", "there is no JSON interface"),
-    idle_switch("socket-reuse-address", ALWAYS),
-    idle_switch("pre-vote", ALWAYS),
-    idle_switch("strict-reconfig-check", ALWAYS),
-    idle_switch("initial-election-tick-advance", "elections begin at once"),
-    idle_switch("initial-corrupt-check", "each record is checked when it is read"),
-    idle_switch("compact-hash-check-enabled", "members whose data differs stop by themselves"),
-    idle_switch("enable-lease-checkpoint", "leases keep their time when another member leads"),
-    idle_switch("enable-lease-checkpoint-persist", "leases keep their time when another member leads"),
-    idle_switch("memory-mlock", "the system decides what it keeps in memory"),
-    idle_switch("enable-pprof", "the program is not written in Go"),
+    supported("log-level", "info", "error, warn, info, debug or trace"),
+    ignored("snapshot-count", "a snapshot is taken after 256 MiB of log"),
+    ignored("max-snapshots", NO_FILE),
+    ignored("max-wals", NO_FILE),
+    ignored("quota-backend-bytes", "there is no quota; the state must fit into memory"),
+    ignored("backend-batch-interval", NO_FILE),
+    ignored("backend-batch-limit", NO_FILE),
+    ignored("backend-bbolt-freelist-type", NO_FILE),
+    ignored("bootstrap-defrag-threshold-megabytes", NO_FILE),
+    ignored_switch("txn-mode-write-with-shared-buffer", NO_FILE),
+    ignored_switch("stop-grpc-service-on-defrag", NO_FILE),
+    ignored("snapshot-catchup-entries", "16 MiB of log are kept behind a snapshot"),
+    ignored("max-learners", "there may be 1024 members, learners included"),
+    ignored("wait-cluster-ready-timeout", "clients are accepted once the cluster works"),
+    ignored("downgrade-check-time", "there are no downgrades"),
+    ignored("v2-deprecation", NO_VERSION_2),
+    ignored("raft-read-timeout", "members detect unresponsive peers automatically"),
+    ignored("raft-write-timeout", "members detect unresponsive peers automatically"),
+    ignored("max-concurrent-streams", "there is no limit"),
+    ignored("grpc-keepalive-min-time", "clients may ping at any rate"),
+    ignored("grpc-keepalive-interval", "idle connections are pinged after 30 seconds"),
+    ignored("grpc-keepalive-timeout", "a ping times out after 30 seconds"),
+    ignored("watch-progress-notify-interval", "it is 5 seconds, as Kubernetes expects"),
+    ignored("warning-apply-duration", "slow commands are not logged"),
+    ignored("warning-unary-request-duration", "slow requests are not logged"),
+    ignored("compaction-batch-limit", "later writes free compacted history incrementally"),
+    ignored("compaction-sleep-interval", "later writes free compacted history incrementally"),
+    ignored("corrupt-check-time", "members whose data differs stop by themselves"),
+    ignored("compact-hash-check-time", "members whose data differs stop by themselves"),
+    ignored("feature-gates", "what it switches belongs to etcd's own storage"),
+    ignored("logger", ALWAYS),
+    ignored("log-format", "the log is plain text"),
+    ignored("log-outputs", STANDARD_ERROR),
+    ignored("log-rotation-config-json", STANDARD_ERROR),
+    ignored_switch("enable-log-rotation", STANDARD_ERROR),
+    ignored_switch("disable-log-sampling", "no line is left out"),
+    ignored("metrics", "there is one set of metrics"),
+    ignored_switch("enable-distributed-tracing", NO_TRACES),
+    ignored("distributed-tracing-address", NO_TRACES),
+    ignored("distributed-tracing-service-name", NO_TRACES),
+    ignored("distributed-tracing-instance-id", NO_TRACES),
+    ignored("distributed-tracing-sampling-rate", NO_TRACES),
+    ignored("auth-token", "members sign tokens with a key that they share"),
+    ignored("cors", "there is no JSON interface"),
+    ignored("host-whitelist", "there is no JSON interface"),
+    ignored_switch("socket-reuse-address", ALWAYS),
+    ignored_switch("pre-vote", ALWAYS),
+    ignored_switch("strict-reconfig-check", ALWAYS),
+    ignored_switch("initial-election-tick-advance", "elections begin at once"),
+    ignored_switch("initial-corrupt-check", "each record is checked when it is read"),
+    ignored_switch("compact-hash-check-enabled", "members whose data differs stop by themselves"),
+    ignored_switch("enable-lease-checkpoint", "leases keep their time when another member leads"),
+    ignored_switch("enable-lease-checkpoint-persist", "leases keep their time when another member leads"),
+    ignored_switch("memory-mlock", "the system decides what it keeps in memory"),
+    ignored_switch("enable-pprof", "the program is not written in Go"),
     refused("config-file", "give its settings as flags, or as variables such as ETCD_NAME"),
     refused("wal-dir", ONE_LOG),
     refused("listen-client-http-urls", "HTTP and gRPC share --listen-client-urls"),
@@ -188,14 +204,14 @@ pub(super) const TABLE: &[Entry] = &[
     refused("peer-cert-allowed-hostname", EVERY_PEER),
     refused("peer-client-cert-file", ONE_PEER_CERTIFICATE),
     refused("peer-client-key-file", ONE_PEER_CERTIFICATE),
-    idle_switch("peer-skip-client-san-verification", ALWAYS),
-    idle("client-cert-file", "the server is no client of its own"),
-    idle("client-key-file", "the server is no client of its own"),
-    idle("self-signed-cert-validity", "it makes no certificates"),
-    idle("cipher-suites", TLS_1_3),
-    idle("tls-min-version", TLS_1_3),
-    idle("tls-max-version", TLS_1_3),
-    idle_switch("peer-client-cert-auth", "with https:// it is always so"),
+    ignored_switch("peer-skip-client-san-verification", ALWAYS),
+    ignored("client-cert-file", "the server is no client of its own"),
+    ignored("client-key-file", "the server is no client of its own"),
+    ignored("self-signed-cert-validity", "it makes no certificates"),
+    ignored("cipher-suites", TLS_1_3),
+    ignored("tls-min-version", TLS_1_3),
+    ignored("tls-max-version", TLS_1_3),
+    ignored_switch("peer-client-cert-auth", "with https:// this is always enabled"),
     refused_switch("auto-tls", "make a certificate, and give --cert-file and --key-file"),
     refused_switch(
         "peer-auto-tls",
@@ -221,14 +237,14 @@ A replicated store that etcd's clients work with.
 
   quorate-etcd local                      three members on this machine
   quorate-etcd --name n1 ...              one member of a cluster
-  quorate-etcd restore FILE --name n1 ... begins a new cluster with a snapshot of this server or of etcd
+  quorate-etcd restore FILE --name n1 ... bootstraps a new cluster from a snapshot of this server or of etcd
 
 Flags are etcd's, also as variables such as ETCD_NAME:
 
 "
     .to_owned();
     for entry in TABLE {
-        if let Effect::Some { default, help } = entry.effect {
+        if let Effect::Supported { default, help } = entry.effect {
             let default = if default.is_empty() { String::new() } else { format!(" [{default}]") };
             let _ = writeln!(text, "  --{:<29} {help}{default}", entry.name);
         }

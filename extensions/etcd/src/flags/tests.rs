@@ -11,9 +11,9 @@ use super::*;
 fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, String> {
     let arguments = arguments.iter().map(ToString::to_string);
     let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    match Asked::read(arguments, environment)? {
-        Asked::Member(flags) | Asked::Local(flags) | Asked::Restore(_, flags) => Ok(flags),
-        Asked::Text(text) => Err(text),
+    match Action::read(arguments, environment)? {
+        Action::Member(flags) | Action::Local(flags) | Action::Restore(_, flags) => Ok(flags),
+        Action::Text(text) => Err(text),
     }
 }
 
@@ -22,7 +22,7 @@ fn settings(arguments: &[&str]) -> Result<Settings, String> {
 }
 
 #[test]
-fn a_flag_has_one_dash_or_two_and_a_space_or_an_equals_sign() {
+fn flag_in_any_spelling_is_parsed() {
     for arguments in
         [&["--name=n1"][..], &["-name=n1"], &["--name", "n1"], &["-name", "n1"], &["--name", " n1 "]]
     {
@@ -52,15 +52,15 @@ fn busy_poll_flag_is_validated_and_only_warns() {
     let default = settings(&[]).unwrap().server;
     for (flag, warnings) in [("--busy-poll", 1), ("--busy-poll=false", 1), ("--busy-poll=", 0)] {
         let flags = read(&[flag], &[("ETCD_BUSY_POLL", "overridden")]).unwrap();
-        assert_eq!(flags.notes.len(), warnings, "{flag}");
-        assert!(flags.notes.iter().all(|warning| warning.contains("is deprecated and has no effect")));
+        assert_eq!(flags.warnings.len(), warnings, "{flag}");
+        assert!(flags.warnings.iter().all(|warning| warning.contains("is deprecated and has no effect")));
         assert_eq!(Settings::of(&flags).unwrap().server, default, "{flag}");
     }
     assert_eq!(settings(&["--busy-poll=off"]).unwrap_err(), r#"--busy-poll is "off": write true or false"#);
 }
 
 #[test]
-fn a_chart_of_etcds_is_understood() {
+fn helm_chart_flags_are_parsed() {
     let urls = "http://10.0.0.1:2380";
     let settings = settings(&[
         "--name=etcd-0",
@@ -85,12 +85,12 @@ fn a_chart_of_etcds_is_understood() {
     assert_eq!(settings.origin.members, members.map(|(id, address)| (id, address.to_owned())));
     assert_eq!(settings.origin.id, id(urls));
     assert_eq!((&*settings.peer_address, &*settings.ports[0].address), ("0.0.0.0:2380", "0.0.0.0:2379"));
-    assert_eq!(settings.told.client_urls, ["http://10.0.0.1:2379"]);
+    assert_eq!(settings.announcement.client_urls, ["http://10.0.0.1:2379"]);
     assert_eq!(settings.retention, Some(Retention::Time(Duration::from_secs(3600))));
 }
 
 #[test]
-fn a_refusal_names_the_flag_and_the_remedy() {
+fn invalid_flag_error_names_flag_and_remedy() {
     for (arguments, named) in [
         (&["--lisen-client-urls=http://a:1"][..], "--lisen-client-urls is no flag"),
         (&["--cert-file=server.crt"], "write https:// in --listen-client-urls"),
@@ -124,14 +124,14 @@ fn a_refusal_names_the_flag_and_the_remedy() {
 }
 
 #[test]
-fn what_has_no_effect_is_told_and_does_not_stop_the_start() {
+fn ignored_flag_or_unknown_variable_only_warns() {
     let flags = read(&["--quota-backend-bytes=8589934592"], &[("ETCD_SERVICE_HOST", "10.0.0.1")]).unwrap();
-    assert!(flags.notes[0].contains("--quota-backend-bytes has no effect here"), "{:?}", flags.notes);
-    assert!(flags.notes[1].contains("ETCD_SERVICE_HOST names no flag"), "{:?}", flags.notes);
+    assert!(flags.warnings[0].contains("--quota-backend-bytes has no effect here"), "{:?}", flags.warnings);
+    assert!(flags.warnings[1].contains("ETCD_SERVICE_HOST names no flag"), "{:?}", flags.warnings);
 }
 
 #[test]
-fn flags_of_etcds_that_change_nothing_here_are_known() {
+fn etcd_flags_without_effect_are_accepted() {
     for flag in [
         "--self-signed-cert-validity=1",
         "--enable-log-rotation",
@@ -151,13 +151,13 @@ fn flags_of_etcds_that_change_nothing_here_are_known() {
         "--distributed-tracing-instance-id=a",
         "--distributed-tracing-sampling-rate=1",
     ] {
-        let notes = read(&[flag], &[]).unwrap().notes;
-        assert!(notes[0].contains("has no effect here"), "{notes:?}");
+        let warnings = read(&[flag], &[]).unwrap().warnings;
+        assert!(warnings[0].contains("has no effect here"), "{warnings:?}");
     }
 }
 
 #[test]
-fn the_three_members_of_this_machine_know_each_other() {
+fn local_members_share_initial_cluster() {
     let members = Settings::local(&read(&["local", "--data-dir=d"], &[]).unwrap()).unwrap();
     assert_eq!(members.len(), 3);
     for member in &members {
@@ -169,7 +169,7 @@ fn the_three_members_of_this_machine_know_each_other() {
 }
 
 #[test]
-fn durations_are_those_of_go() {
+fn duration_in_go_syntax_is_parsed() {
     for (text, millis) in
         [("30m", 1_800_000), ("1h30m", 5_400_000), ("1.5s", 1500), ("500ms", 500), ("0s", 0)]
     {
@@ -182,22 +182,22 @@ fn durations_are_those_of_go() {
 
 proptest! {
     #[test]
-    fn no_words_make_it_panic(words in prop::collection::vec("(--?)?[a-z-]{0,12}=?[ -~]{0,20}", 0..5)) {
+    fn parser_arbitrary_arguments_never_panics(words in prop::collection::vec("(--?)?[a-z-]{0,12}=?[ -~]{0,20}", 0..5)) {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let _ = settings(&words);
     }
 
     #[test]
-    fn no_value_makes_it_panic(flag in 0..TABLE.len(), value in "\\PC{0,30}") {
+    fn parser_arbitrary_value_never_panics(flag in 0..TABLE.len(), value in "\\PC{0,30}") {
         let _ = settings(&[&format!("--{}={value}", TABLE[flag].name)]);
         let _ = duration(&value);
     }
 
     #[test]
-    fn a_url_is_the_same_however_it_is_typed(
-        host in "[a-z][a-z0-9-]{0,8}", port in 1..u16::MAX, is_loud: bool, slash in "/?", spaces in " {0,2}"
+    fn url_in_any_spelling_is_normalized(
+        host in "[a-z][a-z0-9-]{0,8}", port in 1..u16::MAX, is_uppercase: bool, slash in "/?", spaces in " {0,2}"
     ) {
-        let scheme = if is_loud { "HTTP" } else { "http" };
+        let scheme = if is_uppercase { "HTTP" } else { "http" };
         let typed = url::list("name", &format!("{spaces}{scheme}://{host}:{port}{slash}{spaces},"));
         prop_assert_eq!(typed, Ok(vec![format!("http://{host}:{port}")]));
     }

@@ -8,7 +8,7 @@ use quorate::Address;
 /// A message that names the flag and the URL.
 pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
     let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
-    let urls = urls.map(|url| normal(url).map_err(|problem| format!("--{flag}: {problem}")));
+    let urls = urls.map(|url| normalize(url).map_err(|problem| format!("--{flag}: {problem}")));
     let urls: Vec<String> = urls.collect::<Result<_, _>>()?;
     if urls.is_empty() {
         return Err(format!("--{flag} names no URL; write http://HOST:PORT"));
@@ -17,7 +17,7 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, String> {
 }
 
 /// Normalizes a URL. All members must agree on the result, because they derive member IDs from it.
-fn normal(url: &str) -> Result<String, String> {
+fn normalize(url: &str) -> Result<String, String> {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let scheme = scheme.to_ascii_lowercase();
     match &*scheme {

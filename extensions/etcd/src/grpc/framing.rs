@@ -10,10 +10,10 @@ use tonic::codec::BufferSettings;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstDecoder;
 
-use crate::status::MESSAGE_BYTES_MAX;
+use crate::grpc::status::MESSAGE_BYTES_MAX;
 
 /// Size after which a chunk of a response body ends.
-pub(crate) const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// Size of gRPC's message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 /// Initial size of the decode buffer. It fits most requests and grows for larger ones.
@@ -21,35 +21,40 @@ const REQUEST_BYTES: usize = 256;
 
 /// Returns the stream of request messages of a call.
 pub(crate) fn requests<Q: Message + Default + 'static>(call: Request<Incoming>) -> Streaming<Q> {
-    let decoder = ProstDecoder::new(BufferSettings::new(REQUEST_BYTES, PIECE_BYTES));
+    let decoder = ProstDecoder::new(BufferSettings::new(REQUEST_BYTES, CHUNK_BYTES));
     Streaming::new_request(decoder, call.into_body(), None, Some(MESSAGE_BYTES_MAX))
 }
 
 /// Returns the request message of a unary call.
-pub(crate) async fn first<Q>(messages: &mut Streaming<Q>) -> Result<Q, Status> {
+pub(crate) async fn first_message<Q>(messages: &mut Streaming<Q>) -> Result<Q, Status> {
     messages.message().await?.ok_or_else(|| Status::internal("Missing request message."))
 }
 
-pub(crate) fn response(pieces: Body) -> Response<Body> {
-    let mut response = Response::new(pieces);
+/// Returns a gRPC response with this body.
+pub(crate) fn response(body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
 
 /// Appends the prefix of a message and `fields`. Exactly `further_bytes` of other fields must follow; protobuf allows any field order.
-pub(crate) fn begin(fields: &impl Message, further_bytes: u64, piece: &mut Vec<u8>) -> Result<(), Status> {
+pub(crate) fn begin_message(
+    fields: &impl Message,
+    further_bytes: u64,
+    chunk: &mut Vec<u8>,
+) -> Result<(), Status> {
     let bytes = fields.encoded_len() as u64 + further_bytes;
     let too_long = |_| Status::resource_exhausted(format!("a message cannot have {bytes} bytes"));
     let bytes = u32::try_from(bytes).map_err(too_long)?;
-    piece.reserve(PREFIX_BYTES + (bytes as usize).min(2 * PIECE_BYTES));
-    piece.put_u8(0);
-    piece.put_u32(bytes);
-    fields.encode_raw(piece);
+    chunk.reserve(PREFIX_BYTES + (bytes as usize).min(2 * CHUNK_BYTES));
+    chunk.put_u8(0);
+    chunk.put_u32(bytes);
+    fields.encode_raw(chunk);
     Ok(())
 }
 
 /// Returns the trailers that end a response with `status`.
-pub(crate) fn end(status: &Status) -> Result<Frame<Bytes>, Status> {
+pub(crate) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::with_capacity(1);
     status.add_header(&mut trailers)?;
     Ok(Frame::trailers(trailers))

@@ -12,16 +12,16 @@ const STREAMS: [&str; 5] = ["RangeStream", "Watch", "LeaseKeepAlive", "Snapshot"
 
 /// The number of calls, by request path and status code.
 #[derive(Default)]
-pub(crate) struct Tally(Mutex<BTreeMap<String, BTreeMap<i32, u64>>>);
+pub(crate) struct GrpcMetrics(Mutex<BTreeMap<String, BTreeMap<i32, u64>>>);
 
 /// Returns the status code in a response's headers. A successful response has its code only in the trailers, so no code means `Ok`.
 pub(crate) fn code_of(headers: &HeaderMap) -> Code {
     headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
 }
 
-impl Tally {
+impl GrpcMetrics {
     /// Counts a call. Ignores unknown methods, because clients could create unlimited label values with them.
-    pub(crate) fn count(&self, path: &str, code: Code) {
+    pub(crate) fn record(&self, path: &str, code: Code) {
         if code == Code::Unimplemented {
             return;
         }
@@ -33,8 +33,8 @@ impl Tally {
     }
 
     /// Appends etcd's metric `grpc_server_handled_total` in Prometheus' text format.
-    pub(crate) fn show(&self, all: &mut String) {
-        all.push_str("# TYPE grpc_server_handled_total counter\n");
+    pub(crate) fn render(&self, out: &mut String) {
+        out.push_str("# TYPE grpc_server_handled_total counter\n");
         for (path, codes) in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
             for (code, calls) in codes.iter().filter(|_| !STREAMS.contains(&method)) {
@@ -44,7 +44,7 @@ impl Tally {
                     other => format!("{other:?}"),
                 };
                 let labels = format!(r#"grpc_code="{code}",grpc_method="{method}",grpc_service="{service}""#);
-                let _ = writeln!(all, r#"grpc_server_handled_total{{{labels},grpc_type="unary"}} {calls}"#);
+                let _ = writeln!(out, r#"grpc_server_handled_total{{{labels},grpc_type="unary"}} {calls}"#);
             }
         }
     }

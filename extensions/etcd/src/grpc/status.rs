@@ -1,6 +1,6 @@
 //! Errors with etcd's gRPC codes and texts. Clients compare the texts exactly, and decide by the code whether to retry.
 
-use coordination::Refusal;
+use coordination::{Done, Refusal};
 use quorate::Error;
 use tonic::{Code, Status};
 
@@ -22,15 +22,15 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
 pub(crate) const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 
 /// Converts the rejection of a command.
-pub(crate) fn of_answer(refusal: &state::Refusal) -> Status {
+pub(crate) fn from_command_refusal(refusal: &state::Refusal) -> Status {
     match refusal {
-        state::Refusal::Store(refusal) => of_refusal(refusal),
-        state::Refusal::Account(refusal) => of_account(*refusal),
+        state::Refusal::Store(refusal) => from_store_refusal(refusal),
+        state::Refusal::Account(refusal) => from_account_refusal(*refusal),
     }
 }
 
 /// Converts a failed authorization or a rejected account change.
-pub(crate) fn of_account(refusal: AccountRefusal) -> Status {
+pub(crate) fn from_account_refusal(refusal: AccountRefusal) -> Status {
     let (code, text) = match refusal {
         AccountRefusal::NoName => (Code::InvalidArgument, "user name is empty"),
         AccountRefusal::InvalidToken => (Code::Unauthenticated, "invalid auth token"),
@@ -55,12 +55,12 @@ pub(crate) fn of_account(refusal: AccountRefusal) -> Status {
 }
 
 /// Formats a status as etcd does in the `cancel_reason` of a watch response.
-pub(crate) fn in_words(status: &Status) -> String {
+pub(crate) fn to_cancel_reason(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 /// Converts a rejection by the store.
-pub(crate) fn of_refusal(refusal: &Refusal) -> Status {
+pub(crate) fn from_store_refusal(refusal: &Refusal) -> Status {
     let (code, text) = match refusal {
         Refusal::Compacted { .. } => (Code::OutOfRange, COMPACTED),
         Refusal::Future { .. } => {
@@ -80,7 +80,7 @@ pub(crate) fn of_refusal(refusal: &Refusal) -> Status {
 }
 
 /// Converts an error of the node. `Unavailable` lets clients retry reads elsewhere; it does not imply that a write was not applied.
-pub(crate) fn of_error(error: &Error) -> Status {
+pub(crate) fn from_node_error(error: &Error) -> Status {
     match error {
         Error::NoLeader { .. } => no_leader(),
         Error::OutcomeUnknown { .. } => Status::unavailable("etcdserver: request timed out"),
@@ -113,4 +113,17 @@ pub(crate) fn check_size(request: &impl prost::Message) -> Result<(), Status> {
         return Err(Status::invalid_argument(TOO_LARGE));
     }
     Ok(())
+}
+
+/// Returns the status for a result that does not match its command, which is a bug in this server.
+pub(crate) fn unexpected_result(done: &Done) -> Status {
+    Status::internal(format!("the store's result does not match the command: {done:?}"))
+}
+
+/// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.
+pub(crate) fn from_admin_error(error: &Error) -> Status {
+    match error {
+        Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),
+        other => from_node_error(other),
+    }
 }

@@ -10,31 +10,36 @@ use tokio::time::timeout;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Availability {
     /// The member has a leader, or has lacked a leader only briefly.
-    Led,
+    Available,
+    /// The member has lacked a leader for longer than `leaderless_max`.
     Leaderless,
     Stopped,
 }
 
 /// Spawns a task that derives the availability from the node's status. The member is `Leaderless` after `leaderless_max` without a leader.
-pub(crate) fn of(status: Receiver<Status>, leaderless_max: Duration) -> Receiver<Availability> {
-    let (sender, receiver) = channel(Availability::Led);
-    tokio::spawn(follow(status, sender, leaderless_max));
+pub(crate) fn track(status: Receiver<Status>, leaderless_max: Duration) -> Receiver<Availability> {
+    let (sender, receiver) = channel(Availability::Available);
+    tokio::spawn(publish_changes(status, sender, leaderless_max));
     receiver
 }
 
 /// Waits until the node has stopped.
-pub(crate) async fn stopped(mut standing: Receiver<Availability>) {
+pub(crate) async fn stopped(mut availability: Receiver<Availability>) {
     // Drop the guard at once, because it locks the channel.
-    let _ = standing.wait_for(|standing| *standing == Availability::Stopped).await;
+    let _ = availability.wait_for(|availability| *availability == Availability::Stopped).await;
 }
 
-async fn follow(mut status: Receiver<Status>, standing: Sender<Availability>, leaderless_max: Duration) {
-    let publish = |now| standing.send_if_modified(|last| std::mem::replace(last, now) != now);
+async fn publish_changes(
+    mut status: Receiver<Status>,
+    availability: Sender<Availability>,
+    leaderless_max: Duration,
+) {
+    let publish = |now| availability.send_if_modified(|last| std::mem::replace(last, now) != now);
     let is_settled = |status: &Status| status.stopped.is_some() || has_leader(status);
     loop {
         let settled = timeout(leaderless_max, status.wait_for(is_settled)).await;
         match settled.map(|status| status.is_ok_and(|status| status.stopped.is_none())) {
-            Ok(true) => publish(Availability::Led),
+            Ok(true) => publish(Availability::Available),
             Ok(false) => break,
             Err(_) => publish(Availability::Leaderless),
         };

@@ -8,28 +8,28 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 
 /// Limits 1 kind of blocking job to half of the processors, so that such requests cannot starve all others.
-pub(crate) struct Threads(Arc<Semaphore>);
+pub(crate) struct BlockingPool(Arc<Semaphore>);
 
-impl Default for Threads {
+impl Default for BlockingPool {
     fn default() -> Self {
-        let turns = available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-        Self(Arc::new(Semaphore::new(turns)))
+        let permits = available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
+        Self(Arc::new(Semaphore::new(permits)))
     }
 }
 
-impl Threads {
+impl BlockingPool {
     /// Waits for a permit and runs `work` on a blocking thread. The permit is held until `work` returns, even if this future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let turn =
+        let permit =
             self.0.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
         let done = spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         });
-        done.await.map_err(|error| Status::internal(format!("the work ended early: {error}")))
+        done.await.map_err(|error| Status::internal(format!("a blocking job failed: {error}")))
     }
 }
 
@@ -42,12 +42,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_leaves_frees_no_turn_before_its_work_is_done() {
-        let threads = Threads(Arc::new(Semaphore::new(1)));
+    async fn cancelled_job_holds_permit_until_finished() {
+        let pool = BlockingPool(Arc::new(Semaphore::new(1)));
         let (end, ended) = mpsc::channel::<()>();
-        assert!(threads.run(move || ended.recv()).now_or_never().is_none());
-        assert_eq!(threads.0.available_permits(), 0);
+        assert!(pool.run(move || ended.recv()).now_or_never().is_none());
+        assert_eq!(pool.0.available_permits(), 0);
         drop(end);
-        threads.run(|| ()).await.unwrap();
+        pool.run(|| ()).await.unwrap();
     }
 }

@@ -1,26 +1,32 @@
 //! [`Member`]: a running node and the resources that all gRPC services share.
 
+pub(crate) mod availability;
+mod blocking_pool;
+pub(crate) mod contenders;
+mod passwords;
+pub(crate) mod watch_scheduler;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordination::{Contents, Done, KeyRange, Revision, Watches};
+use coordination::{Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches};
 use quorate::{Error, Index, Node, NodeId, ReadLevel, Status as NodeStatus};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
 use crate::accounts::{Accounts, Caller};
 use crate::config::ServerConfig;
-use crate::passwords::Passwords;
-use crate::queue::{Contender, Contenders};
-use crate::standing::{self, Availability};
+use crate::grpc::metrics::GrpcMetrics;
+use crate::grpc::{status, to_i64};
+use crate::member::availability::Availability;
+use crate::member::blocking_pool::BlockingPool;
+use crate::member::contenders::{Contender, Contenders};
+use crate::member::passwords::Passwords;
+use crate::member::watch_scheduler::WatchScheduler;
 use crate::state::{Command, Feeds, State};
-use crate::status;
-use crate::tally::Tally;
-use crate::threads::Threads;
-use crate::watch_scheduler::WatchScheduler;
 use crate::wire::ResponseHeader;
 
 /// The etcd version that this server reports, in the format that clients compare. Kubernetes requests watch progress from servers of
@@ -28,7 +34,7 @@ use crate::wire::ResponseHeader;
 pub const VERSION: &str = concat!("3.6.5-quorate.", env!("CARGO_PKG_VERSION"));
 
 /// Maximum number of unsent keys in all large range responses. Each key takes 8 bytes.
-const LISTED_KEYS_MAX: usize = 32_000_000;
+const UNSENT_KEYS_MAX: usize = 32_000_000;
 /// Maximum memory of all watchers, in bytes.
 const WATCHER_BYTES_MAX: usize = 1 << 30;
 
@@ -39,19 +45,20 @@ pub(crate) struct Member {
     caller: Caller,
 }
 
+/// The state that all handles to 1 member share.
 struct Shared {
     node: Node<State>,
     feeds: Feeds,
     passwords: Passwords,
-    tally: Tally,
-    searches: Threads,
-    listed_keys: Arc<Semaphore>,
+    grpc_metrics: GrpcMetrics,
+    scan_pool: BlockingPool,
+    unsent_keys: Arc<Semaphore>,
     watcher_bytes: Arc<Semaphore>,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
     cluster_id: u64,
     status: watch::Receiver<NodeStatus>,
-    standing: watch::Receiver<Availability>,
+    availability: watch::Receiver<Availability>,
     contenders: Contenders,
     /// Whether this member has seen that leases use measured (monotonic) time instead of log time.
     measures_time: AtomicBool,
@@ -60,23 +67,23 @@ struct Shared {
 impl Member {
     /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
-        let (cluster_id, status) = (number_of(&[node.cluster().as_str()]), node.watch());
-        let standing = standing::of(status.clone(), config.election_timeout.saturating_mul(3));
-        let (watch_scheduler, wake_in_turns) = WatchScheduler::new();
-        tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_turns));
+        let (cluster_id, status) = (stable_hash(&[node.cluster().as_str()]), node.watch());
+        let availability = availability::track(status.clone(), config.election_timeout.saturating_mul(3));
+        let (watch_scheduler, wake_in_batches) = WatchScheduler::new();
+        tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_batches));
         let shared = Shared {
             node,
             feeds,
             passwords: Passwords::new(config.bcrypt_cost),
-            tally: Tally::default(),
-            searches: Threads::default(),
-            listed_keys: Arc::new(Semaphore::new(LISTED_KEYS_MAX)),
+            grpc_metrics: GrpcMetrics::default(),
+            scan_pool: BlockingPool::default(),
+            unsent_keys: Arc::new(Semaphore::new(UNSENT_KEYS_MAX)),
             watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
             watch_scheduler,
             token_lifetime: config.token_lifetime,
             cluster_id,
             status,
-            standing,
+            availability,
             contenders: Contenders::default(),
             measures_time: AtomicBool::new(false),
         };
@@ -113,22 +120,22 @@ impl Member {
         &self.shared.passwords
     }
 
-    pub(crate) fn tally(&self) -> &Tally {
-        &self.shared.tally
+    pub(crate) fn grpc_metrics(&self) -> &GrpcMetrics {
+        &self.shared.grpc_metrics
     }
 
     /// Returns the pool for reads that scan many keys.
-    pub(crate) fn searches(&self) -> &Threads {
-        &self.shared.searches
+    pub(crate) fn scan_pool(&self) -> &BlockingPool {
+        &self.shared.scan_pool
     }
 
     /// Reserves budget for a response with `keys` unsent keys. Returns `None` if the budget is exhausted.
-    pub(crate) fn room_to_list(&self, keys: usize) -> Option<OwnedSemaphorePermit> {
-        self.shared.listed_keys.clone().try_acquire_many_owned(keys.try_into().ok()?).ok()
+    pub(crate) fn reserve_unsent_keys(&self, keys: usize) -> Option<OwnedSemaphorePermit> {
+        self.shared.unsent_keys.clone().try_acquire_many_owned(keys.try_into().ok()?).ok()
     }
 
     /// Reserves `bytes` of memory for a watcher. Returns `None` if the budget is exhausted.
-    pub(crate) fn room_to_watch(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn reserve_watcher_bytes(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.shared.watcher_bytes.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
     }
 
@@ -145,8 +152,8 @@ impl Member {
         &self.shared.status
     }
 
-    pub(crate) fn standing(&self) -> watch::Receiver<Availability> {
-        self.shared.standing.clone()
+    pub(crate) fn availability(&self) -> watch::Receiver<Availability> {
+        self.shared.availability.clone()
     }
 
     /// Locks the table of pending lock and campaign requests. The guard must be held only briefly.
@@ -162,7 +169,7 @@ impl Member {
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         let raft_term = self.shared.status.borrow().generation.round;
         let (cluster_id, member_id) = (self.shared.cluster_id, self.shared.node.id().0);
-        Some(ResponseHeader { cluster_id, member_id, revision: signed(revision.0), raft_term })
+        Some(ResponseHeader { cluster_id, member_id, revision: to_i64(revision.0), raft_term })
     }
 
     /// Returns a response header with the newest local revision, for responses that concern no key.
@@ -183,7 +190,7 @@ impl Member {
     /// Proposes a store command on behalf of the caller, and returns its result. Permissions are checked when the command is applied.
     pub(crate) async fn propose(&self, command: coordination::Command) -> Result<Done, Status> {
         if self.caller == Caller::Stranger {
-            self.accounts().check_known(&self.caller).map_err(status::of_account)?;
+            self.accounts().check_authenticated(&self.caller).map_err(status::from_account_refusal)?;
         }
         let measures_time = &self.shared.measures_time;
         if matches!(command, coordination::Command::Grant { .. }) && !measures_time.load(Ordering::Relaxed) {
@@ -191,15 +198,25 @@ impl Member {
             match self.node().propose(coordination::Command::MEASURE.into()).await {
                 Ok(_) => measures_time.store(true, Ordering::Relaxed),
                 Err(Error::Refused { .. }) => {}
-                Err(error) => return Err(status::of_error(&error)),
+                Err(error) => return Err(status::from_node_error(&error)),
             }
         }
         self.execute(self.command(command)).await
     }
 
+    /// Proposes a transaction on behalf of the caller, and returns its result.
+    pub(crate) async fn transact(&self, transaction: Transaction) -> Result<TransactionAnswer, Status> {
+        match self.propose(coordination::Command::Transaction(transaction)).await? {
+            Done::Transaction(result) => Ok(result),
+            other => Err(status::unexpected_result(&other)),
+        }
+    }
+
+    /// Proposes a command as it is, and converts any error into a gRPC status.
     pub(crate) async fn execute(&self, command: Command) -> Result<Done, Status> {
-        let answer = self.shared.node.propose(command).await.map_err(|error| status::of_error(&error))?;
-        answer.map_err(|refusal| status::of_answer(&refusal))
+        let result =
+            self.shared.node.propose(command).await.map_err(|error| status::from_node_error(&error))?;
+        result.map_err(|refusal| status::from_command_refusal(&refusal))
     }
 
     /// Reads the replicated state. `read` should be short, because it blocks the applying of commands.
@@ -208,7 +225,7 @@ impl Member {
         level: ReadLevel,
         read: impl FnOnce(&State) -> A + Send + 'static,
     ) -> Result<A, Status> {
-        self.shared.node.read_at(level, read).await.map_err(|error| status::of_error(&error))
+        self.shared.node.read_at(level, read).await.map_err(|error| status::from_node_error(&error))
     }
 
     /// Returns a copy-on-write view of all keys, without a permission check.
@@ -217,22 +234,26 @@ impl Member {
     }
 
     /// Returns a copy-on-write view of all keys if the caller may read `range`. Only `range` may be queried in the view.
-    pub(crate) async fn readable(&self, range: &KeyRange, level: ReadLevel) -> Result<Contents, Status> {
-        let look = |state: &State| (state.accounts.clone(), state.store.contents().clone());
-        let (accounts, contents) = self.read(level, look).await?;
-        accounts.check_read(&self.caller, range).map_err(status::of_account)?;
+    pub(crate) async fn authorized_contents(
+        &self,
+        range: &KeyRange,
+        level: ReadLevel,
+    ) -> Result<Contents, Status> {
+        let read = |state: &State| (state.accounts.clone(), state.store.contents().clone());
+        let (accounts, contents) = self.read(level, read).await?;
+        accounts.check_read(&self.caller, range).map_err(status::from_account_refusal)?;
         Ok(contents)
     }
 
     /// Rejects unauthenticated callers if authentication is enabled.
-    pub(crate) fn require_known(&self) -> Result<(), Status> {
-        self.accounts().check_known(&self.caller).map_err(status::of_account)
+    pub(crate) fn require_authenticated(&self) -> Result<(), Status> {
+        self.accounts().check_authenticated(&self.caller).map_err(status::from_account_refusal)
     }
 
     /// Rejects callers without the role `root` if authentication is enabled.
     pub(crate) async fn require_root(&self, level: ReadLevel) -> Result<(), Status> {
         let accounts = self.read(level, |state| state.accounts.clone()).await?;
-        accounts.check_root(&self.caller).map_err(status::of_account)
+        accounts.check_root(&self.caller).map_err(status::from_account_refusal)
     }
 }
 
@@ -244,11 +265,11 @@ pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(|url| url.trim_end_matches('/')).collect();
     urls.sort_unstable();
     urls.insert(0, cluster);
-    NodeId(number_of(&urls))
+    NodeId(stable_hash(&urls))
 }
 
 /// Returns a non-zero hash that is the same on every platform: FNV-1a, with a final mix so that every bit depends on all words.
-fn number_of(words: &[&str]) -> u64 {
+fn stable_hash(words: &[&str]) -> u64 {
     let bytes = words.iter().flat_map(|word| word.bytes().chain([0]));
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -257,17 +278,12 @@ fn number_of(words: &[&str]) -> u64 {
     (mixed ^ (mixed >> 29)).max(1)
 }
 
-/// Converts to the `int64` of etcd's messages, saturating.
-pub(crate) fn signed(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn members_get_the_same_id_everywhere_and_others_get_another() {
+    fn member_id_depends_only_on_cluster_and_url_set() {
         let id = |cluster, urls: &[&str]| {
             member_id(cluster, &urls.iter().map(ToString::to_string).collect::<Vec<_>>())
         };

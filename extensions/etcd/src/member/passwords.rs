@@ -4,22 +4,22 @@ use bcrypt::BcryptError;
 use tonic::Status;
 
 use crate::accounts::Hidden;
-use crate::threads::Threads;
+use crate::member::blocking_pool::BlockingPool;
 
 /// Hashes passwords with bcrypt, as etcd does.
 pub(crate) struct Passwords {
     cost: u32,
-    threads: Threads,
+    pool: BlockingPool,
 }
 
 impl Passwords {
     pub(crate) fn new(cost: u32) -> Self {
-        Self { cost, threads: Threads::default() }
+        Self { cost, pool: BlockingPool::default() }
     }
 
     pub(crate) async fn hash(&self, password: String) -> Result<Hidden<String>, Status> {
         let cost = self.cost;
-        let hashed = self.threads.run(move || bcrypt::non_truncating_hash(password, cost)).await?;
+        let hashed = self.pool.run(move || bcrypt::non_truncating_hash(password, cost)).await?;
         hashed.map(Hidden).map_err(|error| match error {
             BcryptError::Truncation(_) => {
                 Status::invalid_argument("etcdserver: a password has at most 72 bytes")
@@ -29,9 +29,13 @@ impl Passwords {
     }
 
     /// Returns true if the password matches `hash`. Takes equally long without a hash, so that timing does not reveal which users exist.
-    pub(crate) async fn fits(&self, password: String, hash: Option<Hidden<String>>) -> Result<bool, Status> {
+    pub(crate) async fn verify(
+        &self,
+        password: String,
+        hash: Option<Hidden<String>>,
+    ) -> Result<bool, Status> {
         let cost = self.cost;
-        self.threads
+        self.pool
             .run(move || {
                 let Some(Hidden(hash)) = hash else {
                     let _ = bcrypt::hash(password, cost);

@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::yield_now;
 
 /// Number of watchers after which a batch ends. Sending their messages takes about 1 ms.
-const WATCHERS_PER_TURN: usize = 32;
+const WATCHERS_PER_BATCH: usize = 32;
 
 /// The queue of streams with new events. Each stream is queued at most once.
 pub(crate) struct WatchScheduler(UnboundedSender<Arc<QueuedStream>>);
@@ -35,18 +35,18 @@ impl WatchScheduler {
     /// Returns the scheduler and the task that wakes the queued streams. The task ends once the scheduler and all streams are dropped.
     pub(crate) fn new() -> (Self, impl Future<Output = ()>) {
         let (queue, mut queued) = unbounded_channel::<Arc<QueuedStream>>();
-        let wake_in_turns = async move {
+        let wake_in_batches = async move {
             while let Some(first) = queued.recv().await {
-                let mut woken = first.take_turn();
-                while woken < WATCHERS_PER_TURN
+                let mut woken = first.wake_task();
+                while woken < WATCHERS_PER_BATCH
                     && let Ok(next) = queued.try_recv()
                 {
-                    woken += next.take_turn();
+                    woken += next.wake_task();
                 }
                 yield_now().await;
             }
         };
-        (Self(queue), wake_in_turns)
+        (Self(queue), wake_in_batches)
     }
 
     /// Registers a stream and returns its waker.
@@ -68,7 +68,7 @@ impl ScheduledWaker {
 
 impl QueuedStream {
     /// Wakes the stream's task, and returns the number of watchers to count against the batch.
-    fn take_turn(&self) -> usize {
+    fn wake_task(&self) -> usize {
         self.is_queued.store(false, Ordering::SeqCst);
         self.task.wake();
         self.watchers.load(Ordering::Relaxed).max(1)
@@ -105,23 +105,23 @@ mod tests {
     }
 
     #[test]
-    fn streams_are_woken_a_few_at_a_time_in_their_order_and_again_for_later_events() {
-        const STREAMS_PER_TURN: usize = WATCHERS_PER_TURN / 4;
-        let (scheduler, wake_in_turns) = WatchScheduler::new();
-        let mut wake_in_turns = pin!(wake_in_turns);
+    fn queued_streams_are_woken_in_order_in_batches() {
+        const STREAMS_PER_BATCH: usize = WATCHERS_PER_BATCH / 4;
+        let (scheduler, wake_in_batches) = WatchScheduler::new();
+        let mut wake_in_batches = pin!(wake_in_batches);
         let streams: Vec<_> =
-            (0..=STREAMS_PER_TURN).map(|_| (scheduler.join(), Arc::<Task>::default())).collect();
-        let event_for = |(turn, task): &(ScheduledWaker, Arc<Task>)| {
-            turn.context(&Context::from_waker(&task.clone().into()), 4).waker().wake_by_ref();
+            (0..=STREAMS_PER_BATCH).map(|_| (scheduler.join(), Arc::<Task>::default())).collect();
+        let event_for = |(waker, task): &(ScheduledWaker, Arc<Task>)| {
+            waker.context(&Context::from_waker(&task.clone().into()), 4).waker().wake_by_ref();
         };
-        let mut next_turn = || {
-            assert!(wake_in_turns.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            [0, STREAMS_PER_TURN - 1, STREAMS_PER_TURN].map(|at| streams[at].1.0.load(Ordering::Relaxed))
+        let mut next_batch = || {
+            assert!(wake_in_batches.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            [0, STREAMS_PER_BATCH - 1, STREAMS_PER_BATCH].map(|at| streams[at].1.0.load(Ordering::Relaxed))
         };
         streams.iter().flat_map(|stream| [stream; 2]).for_each(event_for);
-        assert_eq!(next_turn(), [1, 1, 0]);
-        assert_eq!(next_turn(), [1, 1, 1]);
+        assert_eq!(next_batch(), [1, 1, 0]);
+        assert_eq!(next_batch(), [1, 1, 1]);
         event_for(&streams[0]);
-        assert_eq!(next_turn(), [2, 1, 1]);
+        assert_eq!(next_batch(), [2, 1, 1]);
     }
 }

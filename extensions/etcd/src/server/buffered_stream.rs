@@ -12,36 +12,36 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::StdError;
 
 /// Capacity of the write buffer. When it is full, the writer waits for the socket.
-const WAITING_BYTES_MAX: usize = 64 << 10;
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// A stream that buffers writes and ignores flushes. The HTTP connection owns 1 clone, and [`drive`](Self::drive) is called on another.
-pub(crate) struct Outbox<I>(Arc<Mutex<Waiting<I>>>);
+pub(crate) struct BufferedStream<I>(Arc<Mutex<Buffer<I>>>);
 
-struct Waiting<I> {
+struct Buffer<I> {
     stream: I,
     bytes: Vec<u8>,
     /// Length of the prefix of `bytes` that is already written to `stream`.
     sent: usize,
 }
 
-impl<I> Clone for Outbox<I> {
+impl<I> Clone for BufferedStream<I> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<I> Outbox<I> {
+impl<I> BufferedStream<I> {
     pub(crate) fn new(stream: I) -> Self {
-        Self(Arc::new(Mutex::new(Waiting { stream, bytes: Vec::new(), sent: 0 })))
+        Self(Arc::new(Mutex::new(Buffer { stream, bytes: Vec::new(), sent: 0 })))
     }
 
     /// Locks the buffer. Only the connection's task calls this, so the lock is uncontended.
-    fn waiting(&self) -> MutexGuard<'_, Waiting<I>> {
+    fn buffer(&self) -> MutexGuard<'_, Buffer<I>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<I: AsyncWrite + Unpin> Outbox<I> {
+impl<I: AsyncWrite + Unpin> BufferedStream<I> {
     /// Runs the connection, and flushes the buffer after each poll.
     pub(crate) async fn drive<C, E>(&self, mut connection: Pin<&mut C>) -> Result<(), StdError>
     where
@@ -50,7 +50,7 @@ impl<I: AsyncWrite + Unpin> Outbox<I> {
     {
         poll_fn(|cx| {
             let ended = connection.as_mut().poll(cx).map_err(Into::into);
-            match self.waiting().poll_send(cx) {
+            match self.buffer().poll_send(cx) {
                 Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error.into())),
                 _ => ended,
             }
@@ -59,7 +59,7 @@ impl<I: AsyncWrite + Unpin> Outbox<I> {
     }
 }
 
-impl<I: AsyncWrite + Unpin> Waiting<I> {
+impl<I: AsyncWrite + Unpin> Buffer<I> {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.bytes.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.bytes[self.sent..]))? {
@@ -73,20 +73,20 @@ impl<I: AsyncWrite + Unpin> Waiting<I> {
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Outbox<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for BufferedStream<I> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.waiting().stream).poll_read(cx, into)
+        Pin::new(&mut self.buffer().stream).poll_read(cx, into)
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Outbox<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedStream<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let mut waiting = self.waiting();
-        if waiting.bytes.len() == WAITING_BYTES_MAX {
-            ready!(waiting.poll_send(cx))?;
+        let mut buffer = self.buffer();
+        if buffer.bytes.len() == BUFFER_BYTES_MAX {
+            ready!(buffer.poll_send(cx))?;
         }
-        let taken = bytes.len().min(WAITING_BYTES_MAX - waiting.bytes.len());
-        waiting.bytes.extend_from_slice(&bytes[..taken]);
+        let taken = bytes.len().min(BUFFER_BYTES_MAX - buffer.bytes.len());
+        buffer.bytes.extend_from_slice(&bytes[..taken]);
         Poll::Ready(Ok(taken))
     }
 
@@ -95,8 +95,8 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Outbox<I> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut waiting = self.waiting();
-        ready!(waiting.poll_send(cx))?;
-        Pin::new(&mut waiting.stream).poll_shutdown(cx)
+        let mut buffer = self.buffer();
+        ready!(buffer.poll_send(cx))?;
+        Pin::new(&mut buffer.stream).poll_shutdown(cx)
     }
 }

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_is_found_among_other_parts() {
+    fn common_name_among_other_attributes_is_found() {
         let named = |names: &[&str]| {
             let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
             params.distinguished_name = rcgen::DistinguishedName::new();
@@ -68,7 +68,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(bytes: Vec<u8>) {
+        fn der_parser_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let mut left = &bytes[..];
             while value(&mut left).is_some() {}
             prop_assert!(left.len() <= bytes.len());

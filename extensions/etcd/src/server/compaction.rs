@@ -18,20 +18,20 @@ pub enum Retention {
 }
 
 /// The shortest and the longest interval between compactions.
-const EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+const INTERVAL_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
 /// Compacts the history periodically until the node stops. Only the leader proposes; followers record revisions in case they become leader.
 pub(crate) async fn compact(member: Member, retention: Retention) {
     let every = match retention {
-        Retention::Time(time) => (time / 10).clamp(EVERY.0, EVERY.1),
-        Retention::Revisions(_) => EVERY.1,
+        Retention::Time(time) => (time / 10).clamp(INTERVAL_LIMITS.0, INTERVAL_LIMITS.1),
+        Retention::Revisions(_) => INTERVAL_LIMITS.1,
     };
-    let mut seen = Seen::default();
+    let mut samples = RevisionSamples::default();
     while member.status().borrow().stopped.is_none() {
         sleep(every).await;
         let newest = member.watches().revision();
         let upto = match retention {
-            Retention::Time(time) => seen.before(time, newest, Instant::now()),
+            Retention::Time(time) => samples.before(time, newest, Instant::now()),
             Retention::Revisions(kept) => newest.0.checked_sub(kept).map(Revision),
         };
         let leads = member.node().known_leader() == Some(member.node().id());
@@ -44,9 +44,9 @@ pub(crate) async fn compact(member: Member, retention: Retention) {
 
 /// Samples of the store's revision, oldest first.
 #[derive(Default)]
-struct Seen(VecDeque<(Instant, Revision)>);
+struct RevisionSamples(VecDeque<(Instant, Revision)>);
 
-impl Seen {
+impl RevisionSamples {
     /// Records `newest`, then removes the samples that are at least `time` old and returns the newest removed revision.
     fn before(&mut self, time: Duration, newest: Revision, now: Instant) -> Option<Revision> {
         self.0.push_back((now, newest));
@@ -66,11 +66,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_younger_than_the_time_kept_stays() {
-        let (mut seen, begin) = (Seen::default(), Instant::now());
+    fn revisions_within_retention_time_are_kept() {
+        let (mut samples, begin) = (RevisionSamples::default(), Instant::now());
         let mut before = |seconds, revision| {
             let now = begin + Duration::from_secs(seconds);
-            seen.before(Duration::from_secs(10), Revision(revision), now).map(|revision| revision.0)
+            samples.before(Duration::from_secs(10), Revision(revision), now).map(|revision| revision.0)
         };
         assert_eq!([before(0, 2), before(5, 7), before(9, 8)], [None; 3]);
         assert_eq!(before(10, 9), Some(2));

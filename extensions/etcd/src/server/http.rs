@@ -6,23 +6,23 @@ use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
 use quorate::{ReadLevel, Role};
 
+use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member, VERSION};
-use crate::standing::has_leader;
 
 /// Handles a request that is not gRPC.
-pub(crate) async fn answer(member: &Member, method: Method, uri: Uri) -> Response<String> {
+pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Response<String> {
     if !matches!(method, Method::GET | Method::HEAD) {
         return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     }
     let query = uri.query().unwrap_or_default();
-    let asks =
+    let has_parameter =
         |word: &str| query.split('&').any(|part| part == word || part.starts_with(&format!("{word}=")));
     match uri.path().trim_end_matches('/') {
         "/health" => health(member, query.split('&').any(|part| part == "serializable=true")).await,
-        "/livez" => check(member, &[("serializable_read", LOCAL)], asks("verbose")).await,
+        "/livez" => check(member, &[("serializable_read", LOCAL)], has_parameter("verbose")).await,
         "/readyz" => {
             let checks = [("serializable_read", LOCAL), ("linearizable_read", ReadLevel::Linearizable)];
-            check(member, &checks, asks("verbose")).await
+            check(member, &checks, has_parameter("verbose")).await
         }
         "/version" => {
             let versions = format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0","storage":"3.6.0"}}"#);
@@ -38,23 +38,24 @@ async fn health(member: &Member, is_local: bool) -> Response<String> {
     match member.read(level, |_| ()).await {
         Ok(()) => json(StatusCode::OK, r#"{"health":"true","reason":""}"#.to_owned()),
         Err(status) => {
-            let answer = format!(r#"{{"health":"false","reason":{:?}}}"#, status.message());
-            json(StatusCode::SERVICE_UNAVAILABLE, answer)
+            let body = format!(r#"{{"health":"false","reason":{:?}}}"#, status.message());
+            json(StatusCode::SERVICE_UNAVAILABLE, body)
         }
     }
 }
 
+/// Handles `/livez` and `/readyz`: performs each named read, and reports the results in etcd's format.
 async fn check(member: &Member, checks: &[(&str, ReadLevel)], is_verbose: bool) -> Response<String> {
     let (mut lines, mut failed) = (String::new(), false);
     for (name, level) in checks {
-        let sentence = match member.read(*level, |_| ()).await {
+        let line = match member.read(*level, |_| ()).await {
             Ok(()) => format!("[+]{name} ok"),
             Err(status) => {
                 failed = true;
                 format!("[-]{name} failed: {}", status.message())
             }
         };
-        let _ = writeln!(lines, "{sentence}");
+        let _ = writeln!(lines, "{line}");
     }
     match (failed, is_verbose) {
         (true, _) => text(StatusCode::SERVICE_UNAVAILABLE, &lines),
@@ -89,19 +90,19 @@ async fn metrics(member: &Member) -> Response<String> {
         all,
         "# TYPE etcd_server_version gauge\netcd_server_version{{server_version=\"{VERSION}\"}} 1"
     );
-    member.tally().show(&mut all);
+    member.grpc_metrics().render(&mut all);
     text(StatusCode::OK, &all)
 }
 
 fn text(status: StatusCode, body: &str) -> Response<String> {
-    typed(status, "text/plain; charset=utf-8", body.to_owned())
+    response_with_type(status, "text/plain; charset=utf-8", body.to_owned())
 }
 
 fn json(status: StatusCode, body: String) -> Response<String> {
-    typed(status, "application/json", body)
+    response_with_type(status, "application/json", body)
 }
 
-fn typed(status: StatusCode, kind: &'static str, body: String) -> Response<String> {
+fn response_with_type(status: StatusCode, kind: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));

@@ -1,5 +1,12 @@
 //! [`Server`]: accepts client connections, and routes gRPC and plain HTTP requests on the same port.
 
+mod buffered_stream;
+mod common_name;
+mod compaction;
+mod http;
+mod timekeeping;
+mod tls;
+
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,20 +31,20 @@ use tonic::codegen::Service;
 use tonic::{Code, Status};
 
 use crate::accounts::Caller;
-use crate::auth::hashed_password::{self, UserAdd, UserChangePassword};
-use crate::compaction::{Retention, compact};
 use crate::config::ServerConfig;
-use crate::http;
-use crate::kv::{list, put};
+use crate::grpc::metrics::code_of;
+use crate::grpc::status::{MESSAGE_BYTES_MAX, NEEDS_LEADER, no_leader};
 use crate::member::Member;
-use crate::outbox::Outbox;
-use crate::standing::{has_leader, stopped};
+use crate::member::availability::{has_leader, stopped};
+use crate::server::buffered_stream::BufferedStream;
+pub use crate::server::compaction::Retention;
+use crate::server::compaction::compact;
+use crate::server::timekeeping::{advance_lease_time, advance_token_time};
+pub use crate::server::tls::Tls;
+use crate::services::auth::hashed_password::{self, UserAdd, UserChangePassword};
+use crate::services::kv::{put, range};
+use crate::services::watch;
 use crate::state::{Announcement, Feeds, State};
-use crate::status::{MESSAGE_BYTES_MAX, NEEDS_LEADER, no_leader};
-use crate::tally::code_of;
-use crate::timekeeping::{keep_time_of_leases, keep_time_of_tokens};
-use crate::tls::Tls;
-use crate::watch;
 use crate::wire::auth_server::AuthServer;
 use crate::wire::cluster_server::ClusterServer;
 use crate::wire::health::health_server::HealthServer;
@@ -48,15 +55,15 @@ use crate::wire::v3electionpb::election_server::ElectionServer;
 use crate::wire::v3lockpb::lock_server::LockServer;
 
 /// Backoff after a failed `accept`, for example because too many files are open.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Idle time before an HTTP/2 keep-alive ping, and also the timeout for its acknowledgement.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// Timeout of the TLS handshake.
-const GREETING_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that clients have to receive pending responses after the node has stopped.
-const FAREWELL: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which the leader checks for learners to promote.
-const TICK: Duration = Duration::from_millis(500);
+const PROMOTION_INTERVAL: Duration = Duration::from_millis(500);
 /// The metadata key that carries a client's token.
 const TOKEN: &str = "token";
 
@@ -69,7 +76,7 @@ pub struct Server {
 
 /// The services that a port exposes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Offer {
+pub enum PortServices {
     /// The gRPC services and the HTTP endpoints.
     Everything,
     /// Only the HTTP endpoints: health, version and metrics.
@@ -103,9 +110,9 @@ impl Server {
     fn start(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
         let member = Member::new(node, watches, config);
         let node = member.node();
-        tokio::spawn(node.supervise("the timer of leases", keep_time_of_leases(member.clone())));
-        tokio::spawn(node.supervise("the timer of tokens", keep_time_of_tokens(member.clone())));
-        tokio::spawn(node.supervise("the promotion of new members", welcome(member.clone())));
+        tokio::spawn(node.supervise("the timer of leases", advance_lease_time(member.clone())));
+        tokio::spawn(node.supervise("the timer of tokens", advance_token_time(member.clone())));
+        tokio::spawn(node.supervise("the promotion of new members", promote_periodically(member.clone())));
         Self { member, connections_max: config.connections_max }
     }
 
@@ -113,8 +120,8 @@ impl Server {
     ///
     /// # Errors
     /// If no majority responded in time. The call can be retried.
-    pub async fn introduce(&self, told: Announcement) -> Result<(), Status> {
-        self.member.introduce(told).await
+    pub async fn announce(&self, announcement: Announcement) -> Result<(), Status> {
+        self.member.announce_self(announcement).await
     }
 
     /// Starts automatic compaction. All members should be given the same `retention`.
@@ -125,21 +132,21 @@ impl Server {
 
     /// Accepts clients until the node stops. Dropping the future closes their connections.
     pub async fn accept(&self, listener: TcpListener) {
-        self.accept_for(listener, Offer::Everything, None).await;
+        self.accept_for(listener, PortServices::Everything, None).await;
     }
 
     /// Accepts clients like [`accept`](Self::accept), on a port that uses TLS or exposes only some services.
-    pub async fn accept_for(&self, listener: TcpListener, offer: Offer, tls: Option<Tls>) {
-        let mut stopped = pin!(stopped(self.member.standing()));
+    pub async fn accept_for(&self, listener: TcpListener, services: PortServices, tls: Option<Tls>) {
+        let mut stopped = pin!(stopped(self.member.availability()));
         let mut clients = JoinSet::new();
         loop {
             tokio::select! {
                 () = &mut stopped => break,
                 accepted = listener.accept(), if clients.len() < self.connections_max => match accepted {
-                    Ok((stream, _)) => { clients.spawn(greet(stream, self.member.clone(), offer, tls.clone())); }
+                    Ok((stream, _)) => { clients.spawn(handle_connection(stream, self.member.clone(), services, tls.clone())); }
                     Err(error) => {
                         tracing::warn!("a client could not be accepted: {error}");
-                        sleep(ACCEPT_PAUSE).await;
+                        sleep(ACCEPT_BACKOFF).await;
                     }
                 },
                 Some(_) = clients.join_next() => {}
@@ -150,47 +157,48 @@ impl Server {
 }
 
 /// Periodically promotes the learners that were added as voters, until the node stops.
-async fn welcome(member: Member) {
+async fn promote_periodically(member: Member) {
     while member.status().borrow().stopped.is_none() {
-        sleep(TICK).await;
-        member.promote_those_who_wait().await;
+        sleep(PROMOTION_INTERVAL).await;
+        member.promote_pending_voters().await;
     }
 }
 
-async fn greet(stream: TcpStream, member: Member, offer: Offer, tls: Option<Tls>) {
+/// Performs the TLS handshake if the port uses TLS, and serves the connection.
+async fn handle_connection(stream: TcpStream, member: Member, services: PortServices, tls: Option<Tls>) {
     // Responses are small, and clients wait for each.
     let _ = stream.set_nodelay(true);
-    let Some(tls) = tls else { return serve(stream, member, offer, None).await };
-    match timeout(GREETING_MAX, tls.acceptor().accept(stream)).await {
+    let Some(tls) = tls else { return serve(stream, member, services, None).await };
+    match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
         Ok(Ok(stream)) => {
             let user = tls.user(stream.get_ref().1).map(Arc::from);
-            serve(stream, member, offer, user).await;
+            serve(stream, member, services, user).await;
         }
-        Ok(Err(error)) => tracing::debug!("a client was refused: {error}"),
+        Ok(Err(error)) => tracing::debug!("the TLS handshake with a client failed: {error}"),
         Err(_) => {}
     }
 }
 
 /// Serves 1 connection until the client disconnects or the node stops. `user` is the user named in the client certificate.
-async fn serve<I>(stream: I, member: Member, offer: Offer, user: Option<Arc<str>>)
+async fn serve<I>(stream: I, member: Member, services: PortServices, user: Option<Arc<str>>)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new());
     let mut http2 = builder.http2();
-    http2.timer(TokioTimer::new()).keep_alive_interval(SILENCE_MAX).keep_alive_timeout(SILENCE_MAX);
+    http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
     // A client may have a stream for each of its watchers.
     http2.max_concurrent_streams(None);
-    let stopped = stopped(member.standing());
-    let answers = service_fn(move |request| answer(member.clone(), offer, user.clone(), request));
-    let outbox = Outbox::new(stream);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(outbox.clone()), answers));
+    let stopped = stopped(member.availability());
+    let service = service_fn(move |request| route(member.clone(), services, user.clone(), request));
+    let buffered = BufferedStream::new(stream);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
     let ended = tokio::select! {
-        ended = outbox.drive(connection.as_mut()) => ended,
+        ended = buffered.drive(connection.as_mut()) => ended,
         () = stopped => {
             connection.as_mut().graceful_shutdown();
-            timeout(FAREWELL, outbox.drive(connection)).await.unwrap_or(Ok(()))
+            timeout(DRAIN_TIMEOUT, buffered.drive(connection)).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {
@@ -198,18 +206,19 @@ where
     }
 }
 
-async fn answer(
+/// Identifies the caller, passes the request to its gRPC service or HTTP endpoint, and counts gRPC calls.
+async fn route(
     member: Member,
-    offer: Offer,
+    services: PortServices,
     user: Option<Arc<str>>,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let kind = request.headers().get(CONTENT_TYPE);
     let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-    if offer == Offer::Metrics || !is_grpc {
-        let (asked, _) = request.into_parts();
-        let answer = http::answer(&member, asked.method, asked.uri).await;
-        return Ok(answer.map(|text| Body::new(Full::new(Bytes::from(text)))));
+    if services == PortServices::Metrics || !is_grpc {
+        let (head, _) = request.into_parts();
+        let response = http::handle(&member, head.method, head.uri).await;
+        return Ok(response.map(|text| Body::new(Full::new(Bytes::from(text)))));
     }
     let needs_leader = request.headers().get(NEEDS_LEADER).is_some_and(|value| value == "true");
     if needs_leader && !has_leader(&member.status().borrow()) {
@@ -220,47 +229,47 @@ async fn answer(
         None if user.is_none() => Caller::Nobody,
         _ => member.identify(token.map(HeaderValue::as_bytes), user.as_deref()).await,
     };
-    let asked = member.on_behalf_of(caller);
+    let as_caller = member.on_behalf_of(caller);
     let uri = request.uri().clone();
     let (service, method) = uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
-    macro_rules! hand_to {
+    macro_rules! dispatch {
         ($server:ident) => {
-            $server::new(asked).max_decoding_message_size(MESSAGE_BYTES_MAX).call(request).await?
+            $server::new(as_caller).max_decoding_message_size(MESSAGE_BYTES_MAX).call(request).await?
         };
     }
-    let answer = match service {
+    let response = match service {
         _ if uri.path() == "/etcdserverpb.KV/Range" => {
-            list::answer(&asked, request).await.unwrap_or_else(Status::into_http)
+            range::handle(&as_caller, request).await.unwrap_or_else(Status::into_http)
         }
         _ if uri.path() == "/etcdserverpb.KV/Put" => {
-            put::answer(&asked, request).await.unwrap_or_else(Status::into_http)
+            put::handle(&as_caller, request).await.unwrap_or_else(Status::into_http)
         }
-        "etcdserverpb.KV" => hand_to!(KvServer),
+        "etcdserverpb.KV" => dispatch!(KvServer),
         "etcdserverpb.Watch" if uri.path() == "/etcdserverpb.Watch/Watch" => {
-            watch::answer(asked, request, needs_leader)
+            watch::handle(as_caller, request, needs_leader)
         }
         "etcdserverpb.Watch" => Status::unimplemented("").into_http(),
-        "etcdserverpb.Lease" => hand_to!(LeaseServer),
-        "etcdserverpb.Cluster" => hand_to!(ClusterServer),
-        "etcdserverpb.Maintenance" => hand_to!(MaintenanceServer),
+        "etcdserverpb.Lease" => dispatch!(LeaseServer),
+        "etcdserverpb.Cluster" => dispatch!(ClusterServer),
+        "etcdserverpb.Maintenance" => dispatch!(MaintenanceServer),
         "etcdserverpb.Auth" if method == "UserAdd" => {
-            hashed_password::answer::<UserAdd>(asked, request).await
+            hashed_password::handle::<UserAdd>(as_caller, request).await
         }
         "etcdserverpb.Auth" if method == "UserChangePassword" => {
-            hashed_password::answer::<UserChangePassword>(asked, request).await
+            hashed_password::handle::<UserChangePassword>(as_caller, request).await
         }
-        "etcdserverpb.Auth" => hand_to!(AuthServer),
-        "v3lockpb.Lock" => hand_to!(LockServer),
-        "v3electionpb.Election" => hand_to!(ElectionServer),
-        "grpc.health.v1.Health" => hand_to!(HealthServer),
+        "etcdserverpb.Auth" => dispatch!(AuthServer),
+        "v3lockpb.Lock" => dispatch!(LockServer),
+        "v3electionpb.Election" => dispatch!(ElectionServer),
+        "grpc.health.v1.Health" => dispatch!(HealthServer),
         _ => return Ok(Status::unimplemented(format!("unknown service {service}")).into_http()),
     };
-    let code = code_of(answer.headers());
-    member.tally().count(uri.path(), code);
+    let code = code_of(response.headers());
+    member.grpc_metrics().record(uri.path(), code);
     // The generated services do not name the unknown method.
-    if code == Code::Unimplemented && !answer.headers().contains_key("grpc-message") {
-        let sentence = format!("unknown method {method} for service {service}");
-        return Ok(Status::unimplemented(sentence).into_http());
+    if code == Code::Unimplemented && !response.headers().contains_key("grpc-message") {
+        let message = format!("unknown method {method} for service {service}");
+        return Ok(Status::unimplemented(message).into_http());
     }
-    Ok(answer)
+    Ok(response)
 }

@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep};
 use crate::member::{LOCAL, Member};
 
 /// Maximum interval between ticks for token expiry. A token expires late by at most this duration, or 1/10 of its lifetime if that is less.
-const TOKENS_EVERY: Duration = Duration::from_secs(30);
+const TOKEN_TICK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Proposes the elapsed time for leases until the node stops. The leader does this, and another member takes over if the leader does not.
-pub(crate) async fn keep_time_of_leases(member: Member) {
+pub(crate) async fn advance_lease_time(member: Member) {
     let (node, mut ticker, start) = (member.node(), Ticker::default(), Instant::now());
     while member.status().borrow().stopped.is_none() {
         let clock = member.read(LOCAL, |state| state.store.lease_clock()).await.unwrap_or_default();
@@ -28,8 +28,8 @@ pub(crate) async fn keep_time_of_leases(member: Member) {
 }
 
 /// Advances the log time, by which tokens expire, until the node stops.
-pub(crate) async fn keep_time_of_tokens(member: Member) {
-    let (mut last, every) = (Instant::now(), TOKENS_EVERY.min(member.token_lifetime() / 10));
+pub(crate) async fn advance_token_time(member: Member) {
+    let (mut last, every) = (Instant::now(), TOKEN_TICK_INTERVAL_MAX.min(member.token_lifetime() / 10));
     while member.status().borrow().stopped.is_none() {
         // Sleep only briefly, because this task keeps the node alive.
         sleep(Ticker::EVERY).await;

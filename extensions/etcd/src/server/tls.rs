@@ -9,7 +9,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection};
 
-use crate::common_name::common_name;
+use crate::server::common_name::common_name;
 
 /// The ALPN protocols. gRPC needs `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -58,13 +58,16 @@ impl Tls {
         common_name(connection.peer_certificates().filter(|_| self.names_users)?.first()?)
     }
 
-    /// Returns the acceptor for the next connection. Files that are being replaced may not match briefly; the previous configuration is then used.
+    /// Returns the acceptor for the next connection. Files that are being replaced may not match briefly.
+    /// The previous configuration is then used.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         let Shared { certificate, key, authority, config } = &*self.shared;
         let mut config = config.lock().unwrap_or_else(PoisonError::into_inner);
         match load(certificate, key, authority.as_ref()) {
             Ok(now) => *config = now,
-            Err(error) => tracing::warn!("the certificates of before are used: {error}"),
+            Err(error) => tracing::warn!(
+                "the certificates for clients were not reloaded, so the previous certificates are used: {error}"
+            ),
         }
         TlsAcceptor::from(config.clone())
     }

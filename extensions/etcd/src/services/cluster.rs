@@ -4,10 +4,9 @@ use coordination::Done;
 use quorate::{Address, ConnectionState, Error, Membership, NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::maintenance::refused_or;
+use crate::grpc::status::{from_admin_error, from_node_error};
 use crate::member::{LOCAL, Member, member_id};
 use crate::state::{Announcement, Command};
-use crate::status::of_error;
 use crate::wire::cluster_server::Cluster;
 use crate::wire::{
     self, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -26,7 +25,7 @@ impl Cluster for Member {
     ) -> Result<Response<MemberAddResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let MemberAddRequest { peer_urls, is_learner } = request.into_inner();
-        let address = peer_urls.first().and_then(|url| dialled(url));
+        let address = peer_urls.first().and_then(|url| peer_address(url));
         let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
         let id = member_id(self.node().cluster().as_str(), &peer_urls);
         let members = self.members().await?;
@@ -37,13 +36,13 @@ impl Cluster for Member {
             return Err(Status::failed_precondition("etcdserver: member ID already exist"));
         }
         // Announce first: a learner that is not recorded as awaiting its vote would never be promoted.
-        let told = Announcement { peer_urls, awaits_vote: !is_learner, ..Announcement::default() };
-        self.announce(id, Some(told)).await?;
+        let announcement = Announcement { peer_urls, awaits_vote: !is_learner, ..Announcement::default() };
+        self.announce(id, Some(announcement)).await?;
         if let Err(error) = self.node().add_learner(id, address.to_string()).await {
             if !error.may_have_happened() {
                 self.announce(id, None).await?;
             }
-            return Err(refused_or(&error));
+            return Err(from_admin_error(&error));
         }
         let members = self.members().await?;
         let member = members.iter().find(|member| member.id == id.0).cloned();
@@ -55,8 +54,8 @@ impl Cluster for Member {
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
-        let id = self.known(request.into_inner().id).await?;
-        self.node().remove(id).await.map_err(|error| refused_or(&error))?;
+        let id = self.existing_member(request.into_inner().id).await?;
+        self.node().remove(id).await.map_err(|error| from_admin_error(&error))?;
         self.announce(id, None).await?;
         let members = self.members().await?;
         Ok(Response::new(MemberRemoveResponse { header: self.header_of_members(), members }))
@@ -69,12 +68,12 @@ impl Cluster for Member {
     ) -> Result<Response<MemberUpdateResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let MemberUpdateRequest { id, peer_urls } = request.into_inner();
-        let address = peer_urls.first().and_then(|url| dialled(url));
+        let address = peer_urls.first().and_then(|url| peer_address(url));
         let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
-        let id = self.known(id).await?;
-        self.node().set_address(id, address.to_string()).await.map_err(|error| refused_or(&error))?;
-        let told = self.read(LOCAL, move |state| state.members.get(&id).cloned()).await?;
-        self.announce(id, Some(Announcement { peer_urls, ..told.unwrap_or_default() })).await?;
+        let id = self.existing_member(id).await?;
+        self.node().set_address(id, address.to_string()).await.map_err(|error| from_admin_error(&error))?;
+        let announcement = self.read(LOCAL, move |state| state.members.get(&id).cloned()).await?;
+        self.announce(id, Some(Announcement { peer_urls, ..announcement.unwrap_or_default() })).await?;
         let members = self.members().await?;
         Ok(Response::new(MemberUpdateResponse { header: self.header_of_members(), members }))
     }
@@ -83,12 +82,12 @@ impl Cluster for Member {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        self.require_known()?;
+        self.require_authenticated()?;
         let members = if request.into_inner().linearizable {
             self.members().await?
         } else {
             let membership = self.status().borrow().membership.clone();
-            self.described(&membership).await?
+            self.describe_members(&membership).await?
         };
         Ok(Response::new(MemberListResponse { header: self.header_of_members(), members }))
     }
@@ -98,7 +97,7 @@ impl Cluster for Member {
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
-        let id = self.known(request.into_inner().id).await?;
+        let id = self.existing_member(request.into_inner().id).await?;
         if self.status().borrow().membership.is_voter(id) {
             return Err(Status::failed_precondition("etcdserver: can only promote a learner member"));
         }
@@ -106,7 +105,7 @@ impl Cluster for Member {
             Error::Refused { .. } => Status::failed_precondition(
                 "etcdserver: can only promote a learner member which is in sync with leader",
             ),
-            other => of_error(&other),
+            other => from_node_error(&other),
         })?;
         let members = self.members().await?;
         Ok(Response::new(MemberPromoteResponse { header: self.header_of_members(), members }))
@@ -114,7 +113,7 @@ impl Cluster for Member {
 }
 
 /// Returns the address in a peer URL, or `None` if the URL is invalid.
-pub(crate) fn dialled(url: &str) -> Option<Address> {
+pub(crate) fn peer_address(url: &str) -> Option<Address> {
     let (scheme, address) = url.split_once("://")?;
     let is_known = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
     Address::to_dial(address).ok().filter(|_| is_known)
@@ -126,26 +125,29 @@ impl Member {
         self.header(coordination::Revision::ZERO)
     }
 
-    async fn announce(&self, member: NodeId, told: Option<Announcement>) -> Result<Done, Status> {
-        self.execute(Command::Announce(member, told)).await
+    /// Replicates a member's name and URLs. `None` deletes them.
+    async fn announce(&self, member: NodeId, announcement: Option<Announcement>) -> Result<Done, Status> {
+        self.execute(Command::Announce(member, announcement)).await
     }
 
-    async fn known(&self, id: u64) -> Result<NodeId, Status> {
-        let members = self.node().members().await.map_err(|error| of_error(&error))?;
+    /// Returns `id` as a `NodeId`, or etcd's error if there is no such member.
+    async fn existing_member(&self, id: u64) -> Result<NodeId, Status> {
+        let members = self.node().members().await.map_err(|error| from_node_error(&error))?;
         let id = Some(NodeId(id)).filter(|id| members.contains(*id));
         id.ok_or_else(|| Status::not_found("etcdserver: member not found"))
     }
 
     /// Returns the members according to the leader.
     async fn members(&self) -> Result<Vec<wire::Member>, Status> {
-        let members = self.node().members().await.map_err(|error| of_error(&error))?;
-        self.described(&members).await
+        let members = self.node().members().await.map_err(|error| from_node_error(&error))?;
+        self.describe_members(&members).await
     }
 
-    async fn described(&self, membership: &Membership) -> Result<Vec<wire::Member>, Status> {
-        let mut told = self.read(LOCAL, |state| state.members.clone()).await?;
+    async fn describe_members(&self, membership: &Membership) -> Result<Vec<wire::Member>, Status> {
+        let mut announcements = self.read(LOCAL, |state| state.members.clone()).await?;
         let describe = |id: NodeId| {
-            let Announcement { name, mut peer_urls, client_urls, .. } = told.remove(&id).unwrap_or_default();
+            let Announcement { name, mut peer_urls, client_urls, .. } =
+                announcements.remove(&id).unwrap_or_default();
             if peer_urls.is_empty() {
                 peer_urls.extend(membership.address(id).map(|address| format!("http://{address}")));
             }
@@ -155,32 +157,36 @@ impl Member {
     }
 
     /// Publishes this member's name and URLs, unless the replicated state has them already. Succeeds only if the cluster is available.
-    pub(crate) async fn introduce(&self, mut told: Announcement) -> Result<(), Status> {
+    pub(crate) async fn announce_self(&self, mut announcement: Announcement) -> Result<(), Status> {
         let id = self.node().id();
         let known = self.read(ReadLevel::Linearizable, move |state| state.members.get(&id).cloned());
         let known = known.await?;
-        told.awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
-        if known.as_ref() != Some(&told) {
-            self.announce(id, Some(told)).await?;
+        announcement.awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
+        if known.as_ref() != Some(&announcement) {
+            self.announce(id, Some(announcement)).await?;
         }
         Ok(())
     }
 
     /// On the leader, promotes the learners that were added as voters and have started.
-    pub(crate) async fn promote_those_who_wait(&self) {
+    pub(crate) async fn promote_pending_voters(&self) {
         let status = self.status().borrow().clone();
         let learners = status.membership.learners();
         if learners.is_empty() || status.leader != Some(status.node) {
             return;
         }
-        let Ok(told) = self.read(LOCAL, |state| state.members.clone()).await else { return };
-        let waits = |id: &NodeId| told.get(id).is_some_and(|told| told.awaits_vote && !told.name.is_empty());
-        let is_there = |id: &NodeId| {
+        let Ok(announcements) = self.read(LOCAL, |state| state.members.clone()).await else { return };
+        let awaits_promotion = |id: &NodeId| {
+            announcements
+                .get(id)
+                .is_some_and(|announcement| announcement.awaits_vote && !announcement.name.is_empty())
+        };
+        let is_connected = |id: &NodeId| {
             status.connections.iter().any(|peer| peer.peer == *id && peer.reach == ConnectionState::Open)
         };
-        for id in learners.iter().copied().filter(|id| waits(id) && is_there(id)) {
+        for id in learners.iter().copied().filter(|id| awaits_promotion(id) && is_connected(id)) {
             if let Err(error) = self.node().promote(id).await {
-                tracing::warn!("member {:x} does not get its vote yet: {error}", id.0);
+                tracing::warn!("member {:x} could not be promoted yet: {error}", id.0);
             }
         }
     }

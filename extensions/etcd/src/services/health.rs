@@ -11,7 +11,7 @@ use crate::wire::health::health_server::Health;
 use crate::wire::health::{HealthCheckRequest, HealthCheckResponse};
 
 /// Returns the serving status. Only the server as a whole has a status, under the empty service name.
-fn look(request: Request<HealthCheckRequest>) -> Result<HealthCheckResponse, Status> {
+fn serving_status(request: Request<HealthCheckRequest>) -> Result<HealthCheckResponse, Status> {
     if !request.into_inner().service.is_empty() {
         return Err(Status::not_found("unknown service"));
     }
@@ -24,7 +24,7 @@ impl Health for Member {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
-        look(request).map(Response::new)
+        serving_status(request).map(Response::new)
     }
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
@@ -34,7 +34,7 @@ impl Health for Member {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let now = stream::iter([Ok(look(request)?)]);
+        let now = stream::iter([Ok(serving_status(request)?)]);
         Ok(Response::new(Box::pin(now.chain(stream::pending()))))
     }
 }

@@ -8,9 +8,10 @@ use quorate::ReadLevel;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use crate::accounts::AccountRefusal;
-use crate::kv::unexpected;
-use crate::member::{Member, signed};
-use crate::status::of_account;
+use crate::grpc::status::{from_account_refusal, unexpected_result};
+use crate::grpc::to_i64;
+use crate::member::Member;
+use crate::state::State;
 use crate::wire::lease_server::Lease;
 use crate::wire::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -19,7 +20,7 @@ use crate::wire::{
 };
 
 /// Maximum number of renewals in flight per stream. Clients send the renewals of all their leases together.
-const RENEWED_AT_ONCE_MAX: usize = 64;
+const RENEWALS_IN_FLIGHT_MAX: usize = 64;
 
 #[async_trait]
 impl Lease for Member {
@@ -34,10 +35,10 @@ impl Lease for Member {
             Done::Granted { revision, lease, ttl_seconds } => Ok(Response::new(LeaseGrantResponse {
                 header: self.header(revision),
                 id: lease.0,
-                ttl: signed(ttl_seconds),
+                ttl: to_i64(ttl_seconds),
                 error: String::new(),
             })),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_result(&other)),
         }
     }
 
@@ -49,7 +50,7 @@ impl Lease for Member {
             Done::Revision(revision) => {
                 Ok(Response::new(LeaseRevokeResponse { header: self.header(revision) }))
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_result(&other)),
         }
     }
 
@@ -60,11 +61,11 @@ impl Lease for Member {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let member = self.clone();
-        let answers = request.into_inner().map(move |request| {
+        let responses = request.into_inner().map(move |request| {
             let member = member.clone();
             async move { member.renew(request?.id).await }
         });
-        Ok(Response::new(Box::pin(answers.buffered(RENEWED_AT_ONCE_MAX))))
+        Ok(Response::new(Box::pin(responses.buffered(RENEWALS_IN_FLIGHT_MAX))))
     }
 
     async fn lease_time_to_live(
@@ -73,20 +74,21 @@ impl Lease for Member {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let caller = self.caller().clone();
-        let look = move |state: &crate::State| {
-            let shown = Some(LeaseId(id)).filter(|_| keys);
-            state.accounts.check_leases(&caller, shown, &state.store)?;
+        let read = move |state: &State| {
+            let listed = Some(LeaseId(id)).filter(|_| keys);
+            state.accounts.check_leases(&caller, listed, &state.store)?;
             Ok::<_, AccountRefusal>((state.store.lease(LeaseId(id)), state.store.contents().revision()))
         };
-        let (found, revision) = self.read(ReadLevel::Linearizable, look).await?.map_err(of_account)?;
+        let (found, revision) =
+            self.read(ReadLevel::Linearizable, read).await?.map_err(from_account_refusal)?;
         let header = self.header(revision);
         Ok(Response::new(match found {
             None => LeaseTimeToLiveResponse { header, id, ttl: -1, ..LeaseTimeToLiveResponse::default() },
             Some(lease) => LeaseTimeToLiveResponse {
                 header,
                 id,
-                ttl: signed(lease.left_seconds),
-                granted_ttl: signed(lease.ttl_seconds),
+                ttl: to_i64(lease.left_seconds),
+                granted_ttl: to_i64(lease.ttl_seconds),
                 keys: if keys { lease.keys } else { Vec::new() },
             },
         }))
@@ -97,12 +99,13 @@ impl Lease for Member {
         _: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let caller = self.caller().clone();
-        let list = move |state: &crate::State| {
+        let list = move |state: &State| {
             state.accounts.check_leases(&caller, state.store.leases(), &state.store)?;
             let leases = state.store.leases().map(|lease| LeaseStatus { id: lease.0 });
             Ok::<_, AccountRefusal>((leases.collect(), state.store.contents().revision()))
         };
-        let (leases, revision) = self.read(ReadLevel::Linearizable, list).await?.map_err(of_account)?;
+        let (leases, revision) =
+            self.read(ReadLevel::Linearizable, list).await?.map_err(from_account_refusal)?;
         Ok(Response::new(LeaseLeasesResponse { header: self.header(revision), leases }))
     }
 }
@@ -112,10 +115,10 @@ impl Member {
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         match self.propose(Command::Renew(vec![LeaseId(id)])).await? {
             Done::Renewed { revision, ttls_seconds } => {
-                let ttl = ttls_seconds.first().map_or(0, |ttl| signed(*ttl));
+                let ttl = ttls_seconds.first().map_or(0, |ttl| to_i64(*ttl));
                 Ok(LeaseKeepAliveResponse { header: self.header(revision), id, ttl })
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_result(&other)),
         }
     }
 }

@@ -4,14 +4,15 @@ use std::pin::Pin;
 
 use coordination::Revision;
 use futures::Stream;
-use quorate::{Error, NodeId, ReadLevel};
+use quorate::{NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
-use crate::member::{LOCAL, Member, VERSION, signed};
-use crate::snapshot::pieces;
-use crate::standing::has_leader;
+use crate::grpc::status::{from_admin_error, from_store_refusal, too_many_requests};
+use crate::grpc::to_i64;
+use crate::member::availability::has_leader;
+use crate::member::{LOCAL, Member, VERSION};
+use crate::snapshot::stream_snapshot;
 use crate::state::{Alarm, Command};
-use crate::status::{of_error, of_refusal, too_many_requests};
 use crate::wire::alarm_request::AlarmAction;
 use crate::wire::maintenance_server::Maintenance;
 use crate::wire::{
@@ -25,27 +26,30 @@ const ALARMS_MAX: usize = 2048;
 
 #[async_trait]
 impl Maintenance for Member {
-    /// Lists, raises or disarms alarms. Only clients raise alarms, and alarms block nothing: there is no quota, and a divergent member stops itself.
+    /// Lists, raises or disarms alarms. Only clients raise alarms, and alarms block nothing: there is no quota, and a
+    /// divergent member stops itself.
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         let request = request.into_inner();
         let (action, kind) = (request.action(), request.alarm());
         if action == AlarmAction::Get {
-            self.require_known()?;
+            self.require_authenticated()?;
         } else {
             self.require_root(LOCAL).await?;
         }
-        let asked = Alarm { member: request.member_id, kind: kind.into() };
+        let requested = Alarm { member: request.member_id, kind: kind.into() };
         let mut alarms = self.read(ReadLevel::Linearizable, |state| state.alarms.clone()).await?;
         match action {
-            AlarmAction::Get => alarms.retain(|alarm| kind == AlarmType::None || alarm.kind == asked.kind),
+            AlarmAction::Get => {
+                alarms.retain(|alarm| kind == AlarmType::None || alarm.kind == requested.kind);
+            }
             AlarmAction::Activate if alarms.len() >= ALARMS_MAX => return Err(too_many_requests()),
             AlarmAction::Activate if kind != AlarmType::None => {
-                self.execute(Command::Raise(asked)).await?;
-                alarms = [asked].into();
+                self.execute(Command::Raise(requested)).await?;
+                alarms = [requested].into();
             }
-            AlarmAction::Deactivate if alarms.contains(&asked) => {
-                self.execute(Command::Disarm(asked)).await?;
-                alarms = [asked].into();
+            AlarmAction::Deactivate if alarms.contains(&requested) => {
+                self.execute(Command::Disarm(requested)).await?;
+                alarms = [requested].into();
             }
             _ => alarms.clear(),
         }
@@ -55,7 +59,7 @@ impl Maintenance for Member {
 
     /// Returns this member's status. Works without a leader.
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        self.require_known()?;
+        self.require_authenticated()?;
         let contents = self.contents(LOCAL).await?;
         let status = self.status().borrow().clone();
         let live_bytes = contents.live_bytes();
@@ -63,13 +67,13 @@ impl Maintenance for Member {
         Ok(Response::new(StatusResponse {
             header: self.header(contents.revision()),
             version: VERSION.to_owned(),
-            db_size: signed(live_bytes + contents.history_bytes()),
+            db_size: to_i64(live_bytes + contents.history_bytes()),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit.0,
             raft_term: status.generation.round,
             raft_applied_index: status.applied.0,
             errors,
-            db_size_in_use: signed(live_bytes),
+            db_size_in_use: to_i64(live_bytes),
             is_learner: !status.membership.is_voter(status.node),
             storage_version: "3.6.0".to_owned(),
             db_size_quota: 0,
@@ -91,20 +95,20 @@ impl Maintenance for Member {
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        let asked = u64::try_from(request.into_inner().revision).ok().filter(|revision| *revision > 0);
-        let (hash, contents) = self.hash_at(asked.map(Revision)).await?;
+        let requested = u64::try_from(request.into_inner().revision).ok().filter(|revision| *revision > 0);
+        let (hash, contents) = self.hash_at(requested.map(Revision)).await?;
         Ok(Response::new(HashKvResponse {
             header: self.header(contents.revision()),
             hash,
-            compact_revision: signed(contents.compacted().0),
-            hash_revision: signed(asked.unwrap_or(contents.revision().0)),
+            compact_revision: to_i64(contents.compacted().0),
+            hash_revision: to_i64(requested.unwrap_or(contents.revision().0)),
         }))
     }
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        Ok(Response::new(Box::pin(pieces(self.clone()).await?)))
+        Ok(Response::new(Box::pin(stream_snapshot(self.clone()).await?)))
     }
 
     async fn move_leader(
@@ -122,17 +126,9 @@ impl Maintenance for Member {
         }
         if target != status.node {
             let moved = self.node().transfer_leadership(Some(target)).await;
-            moved.map_err(|error| refused_or(&error))?;
+            moved.map_err(|error| from_admin_error(&error))?;
         }
         Ok(Response::new(MoveLeaderResponse { header: None }))
-    }
-}
-
-/// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.
-pub(crate) fn refused_or(error: &Error) -> Status {
-    match error {
-        Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),
-        other => of_error(other),
     }
 }
 
@@ -141,10 +137,10 @@ impl Member {
     async fn hash_at(&self, revision: Option<Revision>) -> Result<(u32, coordination::Contents), Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let contents = self.contents(LOCAL).await?;
-        let hashed = self.searches().run(move || {
+        let hashed = self.scan_pool().run(move || {
             let digest = contents.digest_at(revision.unwrap_or(contents.revision()));
             digest.map(|digest| (crc32c::crc32c(&digest.to_le_bytes()), contents))
         });
-        hashed.await?.map_err(|refusal| of_refusal(&refusal))
+        hashed.await?.map_err(|refusal| from_store_refusal(&refusal))
     }
 }

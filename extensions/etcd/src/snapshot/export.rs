@@ -8,9 +8,9 @@ use coordination::{Event, Export, Revision, Store};
 use prost::Message;
 
 use super::bolt::Bucket;
-use super::schema::{self, Lease, Place, Role, User};
+use super::schema::{self, Lease, RevisionKey, Role, User};
 use crate::accounts::{Access, AccountList, Accounts};
-use crate::member::signed;
+use crate::grpc::to_i64;
 use crate::wire::permission::Type;
 use crate::wire::{KeyValue, Permission, UserAddOptions};
 
@@ -27,7 +27,7 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn of(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
         let (contents, account_list) = (store.contents(), accounts.account_list());
-        let compacted = Place { revision: contents.compacted(), ..Place::default() };
+        let compacted = RevisionKey { revision: contents.compacted(), ..RevisionKey::default() };
         let compactions = schema::COMPACTIONS.into_iter().filter(|_| compacted.revision > Revision::ZERO);
         let auth = vec![
             entry(schema::AUTH_ENABLED, vec![u8::from(accounts.is_enabled())]),
@@ -41,7 +41,7 @@ impl Database {
             (schema::ROLES, roles(&account_list)),
             (schema::CLUSTER, vec![entry(schema::CLUSTER_NAME, cluster.to_owned())]),
         ];
-        others.extend(schema::OF_MEMBERS.map(|name| (name, Vec::new())));
+        others.extend(schema::MEMBER_BUCKETS.map(|name| (name, Vec::new())));
         let others = others.into_iter().map(|(name, entries)| (name, entries.into())).collect();
         Self { changes: contents.export(), revision: contents.revision(), others }
     }
@@ -62,15 +62,15 @@ fn entry(key: &[u8], value: impl Into<Bytes>) -> Entry {
 /// Returns the entries of the bucket `key`. etcd's tools take the store's revision from the last entry. If an imported store has no change
 /// at its newest revision, a tombstone with an empty key is added there.
 fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + Send {
-    let mut last = Place { revision: Revision::FIRST, ..Place::default() };
+    let mut last = RevisionKey { revision: Revision::FIRST, ..RevisionKey::default() };
     iter::from_fn(move || {
         let (revision, is_delete, pair) = match changes.next() {
             Some(event) => (event.now.mod_revision, event.is_delete, record(&event)),
             None if last.revision < newest => (newest, true, KeyValue::default()),
             None => return None,
         };
-        let step = if revision == last.revision { last.step + 1 } else { 0 };
-        last = Place { revision, step, is_delete };
+        let sub_revision = if revision == last.revision { last.sub_revision + 1 } else { 0 };
+        last = RevisionKey { revision, sub_revision, is_delete };
         Some((last.encode(), pair.encode_to_vec().into()))
     })
 }
@@ -82,9 +82,9 @@ fn record(event: &Event) -> KeyValue {
     }
     KeyValue {
         key,
-        create_revision: signed(pair.create_revision.0),
-        mod_revision: signed(pair.mod_revision.0),
-        version: signed(pair.version),
+        create_revision: to_i64(pair.create_revision.0),
+        mod_revision: to_i64(pair.mod_revision.0),
+        version: to_i64(pair.version),
         value: pair.value.clone(),
         lease: pair.lease.map_or(0, |lease| lease.0),
     }
@@ -92,7 +92,7 @@ fn record(event: &Event) -> KeyValue {
 
 fn leases(store: &Store) -> Vec<Entry> {
     let leases = store.leases().filter_map(|id| {
-        let lease = Lease { id: id.0, ttl_seconds: signed(store.lease(id)?.ttl_seconds) };
+        let lease = Lease { id: id.0, ttl_seconds: to_i64(store.lease(id)?.ttl_seconds) };
         Some(entry(&id.0.to_be_bytes(), lease.encode_to_vec()))
     });
     let mut leases: Vec<_> = leases.collect();

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;
 use super::import::Imported;
-use super::{cut_off, damaged};
+use super::{damaged, truncated};
 
 /// The first bytes of a backup in quorate's format.
 pub(super) const BACKUP_MAGIC: &[u8; 8] = b"QRMBACK\n";
@@ -42,51 +42,52 @@ pub fn snapshot_to_backup(mut file: impl Read + Seek, out: &mut dyn Write) -> io
     file.by_ref().take(BACKUP_MAGIC.len() as u64).read_to_end(&mut magic)?;
     if magic == BACKUP_MAGIC {
         if !has_hash || content_bytes == 0 {
-            return Err(cut_off());
+            return Err(truncated());
         }
-        return copy_earlier(&mut file, content_bytes, out).map(|()| Vec::new());
+        return copy_legacy(&mut file, content_bytes, out).map(|()| Vec::new());
     }
     // Check the format first, so that an unrelated file is not reported as damaged just because its length suggests a hash.
     Reader::open(&mut file, content_bytes)?;
     if content_bytes % BLOCK_BYTES != 0 {
-        return Err(cut_off());
+        return Err(truncated());
     }
     let hash = hash(&mut file, content_bytes, has_hash)?;
-    let Imported { state, cluster, mut notes } = Imported::read(Reader::open(file, content_bytes)?, &hash)?;
+    let Imported { state, cluster, mut warnings } =
+        Imported::read(Reader::open(file, content_bytes)?, &hash)?;
     if !has_hash {
-        let note = "it has no hash, so damage to keys and values goes unnoticed; a copy from a data folder lacks what \
+        let warning = "it has no hash, so damage to keys and values goes unnoticed; a copy from a data directory lacks what \
                     etcd had only in its log";
-        notes.push(note.to_owned());
+        warnings.push(warning.to_owned());
     }
     let cluster = cluster.as_deref().and_then(ClusterName::new).or_else(|| ClusterName::new(UNNAMED));
     write_backup(cluster.ok_or(io::ErrorKind::InvalidInput)?, &state, out)?;
-    Ok(notes)
+    Ok(warnings)
 }
 
 /// Returns the SHA-256 of the first `bytes` of the file. If `has_hash` is true, verifies it against the hash that follows.
-fn hash(file: &mut (impl Read + Seek), bytes: u64, is_stated: bool) -> io::Result<[u8; 32]> {
+fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result<[u8; 32]> {
     let (mut hash, mut buffer, mut left) = (Sha256::new(), vec![0; bytes.min(READ_BYTES) as usize], bytes);
     file.rewind()?;
     while left > 0 {
-        let piece = &mut buffer[..left.min(READ_BYTES) as usize];
-        file.read_exact(piece)?;
-        hash.update(&*piece);
-        left -= piece.len() as u64;
+        let chunk = &mut buffer[..left.min(READ_BYTES) as usize];
+        file.read_exact(chunk)?;
+        hash.update(&*chunk);
+        left -= chunk.len() as u64;
     }
     let hash: [u8; 32] = hash.finalize().into();
-    let mut stated = hash;
-    if is_stated {
-        file.read_exact(&mut stated)?;
+    let mut expected = hash;
+    if has_hash {
+        file.read_exact(&mut expected)?;
     }
-    if stated == hash { Ok(hash) } else { Err(damaged("the SHA-256 at its end does not match")) }
+    if expected == hash { Ok(hash) } else { Err(damaged("the SHA-256 at its end does not match")) }
 }
 
 /// Copies the backup out of a file in the legacy format. The backup has its own checksums.
-fn copy_earlier(file: &mut (impl Read + Seek), content_bytes: u64, out: &mut dyn Write) -> io::Result<()> {
+fn copy_legacy(file: &mut (impl Read + Seek), content_bytes: u64, out: &mut dyn Write) -> io::Result<()> {
     let mut padding = [0; 2];
     file.seek(SeekFrom::Start(content_bytes - padding.len() as u64))?;
     file.read_exact(&mut padding)?;
-    let backup_bytes = content_bytes.checked_sub(u16::from_le_bytes(padding).into()).ok_or_else(cut_off)?;
+    let backup_bytes = content_bytes.checked_sub(u16::from_le_bytes(padding).into()).ok_or_else(truncated)?;
     file.rewind()?;
     io::copy(&mut file.by_ref().take(backup_bytes), out)?;
     out.flush()

@@ -8,8 +8,8 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;
-use super::schema::{self, Lease, Place, Role, User};
-use super::{damaged, foreign, unfit};
+use super::schema::{self, Lease, RevisionKey, Role, User};
+use super::{damaged, invalid_data, not_a_snapshot};
 use crate::accounts::{Access, AccountList, Accounts, Hidden};
 use crate::state::State;
 use crate::wire;
@@ -21,17 +21,17 @@ pub(super) struct Imported {
     /// The cluster's name, if this server wrote the file.
     pub(super) cluster: Option<String>,
     /// Warnings for the operator.
-    pub(super) notes: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Imported {
     /// Reads all buckets. `hash` is the hash of the whole database.
     pub(super) fn read(mut reader: Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Self> {
         if !reader.has(schema::KEYS) || !reader.has(schema::META) {
-            return Err(foreign());
+            return Err(not_a_snapshot());
         }
-        let (mut state, mut notes, mut cluster) = (State::default(), Vec::new(), None);
-        state.store = store(&mut reader, &mut notes)?;
+        let (mut state, mut warnings, mut cluster) = (State::default(), Vec::new(), None);
+        state.store = store(&mut reader, &mut warnings)?;
         state.accounts = accounts(&mut reader, hash)?.into();
         reader.read(schema::CLUSTER, |key, value| {
             if key == schema::CLUSTER_NAME {
@@ -39,7 +39,7 @@ impl Imported {
             }
             Ok(())
         })?;
-        Ok(Self { state, cluster, notes })
+        Ok(Self { state, cluster, warnings })
     }
 }
 
@@ -47,8 +47,8 @@ fn decode<M: Message + Default>(what: &str, record: &[u8]) -> io::Result<M> {
     M::decode(record).map_err(|error| damaged(format!("{what} cannot be read ({error})")))
 }
 
-fn place(bytes: &[u8]) -> io::Result<Place> {
-    Place::decode(bytes).ok_or_else(|| damaged("a revision cannot be read"))
+fn revision_key(bytes: &[u8]) -> io::Result<RevisionKey> {
+    RevisionKey::decode(bytes).ok_or_else(|| damaged("a revision cannot be read"))
 }
 
 /// Returns the oldest readable revision. A scheduled compaction counts too: etcd has acknowledged it, and may have started it.
@@ -56,17 +56,19 @@ fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
     let mut compacted = Revision::ZERO;
     reader.read(schema::META, |key, value| {
         if schema::COMPACTIONS.contains(&key) {
-            compacted = compacted.max(place(value)?.revision);
+            compacted = compacted.max(revision_key(value)?.revision);
         } else if key == schema::STORAGE_VERSION && !value.is_empty() && !value.starts_with(b"3.") {
             let version = value[..value.len().min(20)].escape_ascii();
-            return Err(unfit(format!("it is of etcd {version}, and this program reads those of etcd 3")));
+            return Err(invalid_data(format!(
+                "it is of etcd {version}, and this program reads those of etcd 3"
+            )));
         }
         Ok(())
     })?;
     Ok(compacted)
 }
 
-fn store(reader: &mut Reader<impl Read + Seek>, notes: &mut Vec<String>) -> io::Result<Store> {
+fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> io::Result<Store> {
     let compacted = compacted(reader)?;
     let (mut import, mut newest, mut leases) = (Import::new(compacted), Revision::ZERO, 0);
     reader.read(schema::LEASES, |_, record| {
@@ -76,7 +78,7 @@ fn store(reader: &mut Reader<impl Read + Seek>, notes: &mut Vec<String>) -> io::
         Ok(())
     })?;
     reader.read(schema::KEYS, |at, record| {
-        let Place { revision, is_delete, .. } = place(at)?;
+        let RevisionKey { revision, is_delete, .. } = revision_key(at)?;
         let pair: wire::KeyValue = decode("a key", record)?;
         newest = revision;
         let imported = match (pair.key.is_empty(), is_delete) {
@@ -90,10 +92,10 @@ fn store(reader: &mut Reader<impl Read + Seek>, notes: &mut Vec<String>) -> io::
     let store = import.finish(newest);
     let (oldest, added) = (store.contents().compacted(), store.leases().count().saturating_sub(leases));
     if oldest > compacted {
-        notes.push(format!("its history has gaps, so it was compacted at revision {oldest}"));
+        warnings.push(format!("its history has gaps, so it was compacted at revision {oldest}"));
     }
     if added > 0 {
-        notes.push(format!(
+        warnings.push(format!(
             "its keys name {added} leases that it lacks; these now last until they are revoked"
         ));
     }
@@ -104,9 +106,7 @@ fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
     let numbers = [pair.create_revision, pair.mod_revision, pair.version];
     let [create, modified, version] = numbers.map(|number| u64::try_from(number).unwrap_or(0));
     if modified != revision.0 || !(1..=modified).contains(&create) || version == 0 {
-        return Err(damaged(format!(
-            "a key of revision {revision} has revisions or a version that cannot be"
-        )));
+        return Err(damaged(format!("a key of revision {revision} has an invalid revision or version")));
     }
     let (create_revision, lease) = (Revision(create), Some(LeaseId(pair.lease)).filter(|id| id.0 != 0));
     Ok(KeyValue { key: pair.key, value: pair.value, create_revision, mod_revision: revision, version, lease })

@@ -10,7 +10,7 @@ mod export;
 mod file;
 mod import;
 mod schema;
-mod sending;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -18,21 +18,22 @@ use std::fmt::Display;
 use std::io;
 
 pub use file::snapshot_to_backup;
-pub(crate) use sending::pieces;
+pub(crate) use stream::stream_snapshot;
 
 fn damaged(cause: impl Display) -> io::Error {
-    unfit(format!("it is damaged: {cause}; take another copy, or save a new snapshot"))
+    invalid_data(format!("it is damaged: {cause}; take another copy, or save a new snapshot"))
 }
 
-fn cut_off() -> io::Error {
-    unfit("it ends early; copy it again, or save a new snapshot".to_owned())
+fn truncated() -> io::Error {
+    invalid_data("it ends early; copy it again, or save a new snapshot".to_owned())
 }
 
-fn foreign() -> io::Error {
-    let remedy = "give a file of `etcdctl snapshot save`, or member/snap/db from the data folder of etcd";
-    unfit(format!("it is no snapshot of etcd or quorate-etcd; {remedy}"))
+/// Returns the error for a file that is no snapshot.
+fn not_a_snapshot() -> io::Error {
+    let remedy = "give a file of `etcdctl snapshot save`, or member/snap/db from the data directory of etcd";
+    invalid_data(format!("it is no snapshot of etcd or quorate-etcd; {remedy}"))
 }
 
-fn unfit(sentence: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, sentence)
+fn invalid_data(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

@@ -15,7 +15,7 @@ pub(super) const USERS: &str = "authUsers";
 /// Bucket with each [`Role`] by name.
 pub(super) const ROLES: &str = "authRoles";
 /// Buckets about the members of the old cluster. They are exported empty and not imported.
-pub(super) const OF_MEMBERS: [&str; 3] = ["alarm", "members", "members_removed"];
+pub(super) const MEMBER_BUCKETS: [&str; 3] = ["alarm", "members", "members_removed"];
 
 pub(super) const META: &str = "meta";
 /// Keys in [`META`] for the [`RevisionKey`] of the last finished and the last scheduled compaction.
@@ -35,19 +35,19 @@ pub(super) const CLUSTER_NAME: &[u8] = b"quorateCluster";
 
 /// The position of a change in the history. Encoded as `revision: i64  '_'  sub_revision: i64`, big-endian, plus `t` for a tombstone.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Place {
+pub(super) struct RevisionKey {
     pub(super) revision: Revision,
     /// The index of the change within its revision.
-    pub(super) step: u64,
+    pub(super) sub_revision: u64,
     pub(super) is_delete: bool,
 }
 
-impl Place {
+impl RevisionKey {
     pub(super) fn encode(self) -> Bytes {
         let mut out = Vec::with_capacity(18);
         out.put_u64(self.revision.0);
         out.put_u8(b'_');
-        out.put_u64(self.step);
+        out.put_u64(self.sub_revision);
         out.extend(self.is_delete.then_some(b't'));
         out.into()
     }
@@ -55,8 +55,8 @@ impl Place {
     pub(super) fn decode(mut from: &[u8]) -> Option<Self> {
         let revision = Revision(from.try_get_i64().ok()?.try_into().ok()?);
         from = from.strip_prefix(b"_")?;
-        let step = from.try_get_u64().ok()?;
-        matches!(from, [] | [b't']).then_some(Self { revision, step, is_delete: !from.is_empty() })
+        let sub_revision = from.try_get_u64().ok()?;
+        matches!(from, [] | [b't']).then_some(Self { revision, sub_revision, is_delete: !from.is_empty() })
     }
 }
 

@@ -9,48 +9,49 @@ use tonic::Status;
 
 use super::bolt::Writer;
 use super::export::Database;
+use crate::grpc::status::{from_account_refusal, too_many_requests};
 use crate::member::Member;
 use crate::state::State;
-use crate::status::{of_account, too_many_requests};
 use crate::wire::SnapshotResponse;
 
 /// Payload size of 1 message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
 /// Number of bytes that 1 job on the blocking pool encodes.
-const TURN_BYTES: usize = 512 << 10;
+const JOB_BYTES: usize = 512 << 10;
 /// Cap on the sorted keys that a snapshot charges to the budget for large range responses, so that a snapshot of any store fits.
 const COUNTED_KEYS_MAX: usize = 8_000_000;
 
-struct Sending {
+/// The state of a snapshot download.
+struct SnapshotStream {
     member: Member,
     /// The writer and the running hash of its output. `None` once the final hash is queued.
     writing: Option<(Writer, Sha256)>,
     unsent: Bytes,
     /// Number of database bytes that are not sent yet.
     remaining_bytes: u64,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Returns the messages of a linearizable snapshot. Requires the role `root`.
-pub(crate) async fn pieces(
+pub(crate) async fn stream_snapshot(
     member: Member,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {
-    let look = |state: &State| (state.store.clone(), state.accounts.clone());
-    let (store, accounts) = member.read(ReadLevel::Linearizable, look).await?;
-    accounts.check_root(member.caller()).map_err(of_account)?;
-    let asked = member.clone();
+    let read = |state: &State| (state.store.clone(), state.accounts.clone());
+    let (store, accounts) = member.read(ReadLevel::Linearizable, read).await?;
+    accounts.check_root(member.caller()).map_err(from_account_refusal)?;
+    let owner = member.clone();
     let prepare = move || {
-        let database = Database::of(&store, &accounts, asked.node().cluster().as_str());
-        let room = asked.room_to_list(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
-        Some((Writer::new(|| database.buckets()), room))
+        let database = Database::of(&store, &accounts, owner.node().cluster().as_str());
+        let permit = owner.reserve_unsent_keys(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
+        Some((Writer::new(|| database.buckets()), permit))
     };
-    let (writer, room) = member.searches().run(prepare).await?.ok_or_else(too_many_requests)?;
+    let (writer, permit) = member.scan_pool().run(prepare).await?.ok_or_else(too_many_requests)?;
     let (remaining_bytes, writing) = (writer.file_bytes(), Some((writer, Sha256::new())));
-    let sending = Sending { member, writing, unsent: Bytes::new(), remaining_bytes, _room: room };
-    Ok(stream::try_unfold(sending, Sending::next))
+    let state = SnapshotStream { member, writing, unsent: Bytes::new(), remaining_bytes, _permit: permit };
+    Ok(stream::try_unfold(state, SnapshotStream::next))
 }
 
-impl Sending {
+impl SnapshotStream {
     async fn next(mut self) -> Result<Option<(SnapshotResponse, Self)>, Status> {
         if self.unsent.is_empty() {
             let Some((mut writer, mut hash)) = self.writing.take() else { return Ok(None) };
@@ -58,11 +59,11 @@ impl Sending {
                 self.unsent = Bytes::copy_from_slice(&hash.finalize());
             } else {
                 let write = move || {
-                    let pages = writer.piece(TURN_BYTES);
+                    let pages = writer.chunk(JOB_BYTES);
                     hash.update(&pages);
                     (Bytes::from(pages), Some((writer, hash)))
                 };
-                (self.unsent, self.writing) = self.member.searches().run(write).await?;
+                (self.unsent, self.writing) = self.member.scan_pool().run(write).await?;
             }
         }
         let blob = self.unsent.split_to(self.unsent.len().min(MESSAGE_BYTES));

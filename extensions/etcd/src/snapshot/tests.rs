@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use super::bolt::{Bucket, Reader, Writer};
 use super::export::Database;
 use super::import::Imported;
-use super::schema::{self, Place};
+use super::schema::{self, RevisionKey};
 use super::*;
 use crate::accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
 use crate::state::{self, State};
@@ -25,14 +25,14 @@ const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTim
 
 /// Returns a state with accounts, after `commands` random commands.
 fn random_state(seed: u64, commands: u64) -> State {
-    let (mut state, dice) = (State::default(), &mut Prng::of(seed, NodeId(1)));
+    let (mut state, rng) = (State::default(), &mut Prng::of(seed, NodeId(1)));
     for _ in 0..commands {
-        let (key, lease) = (format!("k{}", dice.below(20)), LeaseId(1 + dice.below(3).cast_signed()));
-        let put = Put::new(key.clone(), vec![7; dice.below(3000) as usize]);
-        let command = match dice.below(12) {
-            0 => Command::Grant { lease: Some(lease), ttl_seconds: 100 + dice.below(100) },
+        let (key, lease) = (format!("k{}", rng.below(20)), LeaseId(1 + rng.below(3).cast_signed()));
+        let put = Put::new(key.clone(), vec![7; rng.below(3000) as usize]);
+        let command = match rng.below(12) {
+            0 => Command::Grant { lease: Some(lease), ttl_seconds: 100 + rng.below(100) },
             1 => Command::Revoke(lease),
-            2 => Command::Compact(Revision(dice.below(state.store.contents().revision().0 + 1))),
+            2 => Command::Compact(Revision(rng.below(state.store.contents().revision().0 + 1))),
             3 => Command::Transaction(Transaction::new().then(Delete::new(KeyRange::prefix(key)))),
             4 | 5 => Command::Transaction(Transaction::new().then(put.lease(lease))),
             6 => Command::Transaction(Transaction::new().then(put).then(Put::new("also", ""))),
@@ -57,7 +57,7 @@ fn random_state(seed: u64, commands: u64) -> State {
 
 fn database(state: &State) -> Vec<u8> {
     let database = Database::of(&state.store, &state.accounts, "old");
-    Writer::new(|| database.buckets()).piece(usize::MAX)
+    Writer::new(|| database.buckets()).chunk(usize::MAX)
 }
 
 fn with_hash(mut file: Vec<u8>) -> Vec<u8> {
@@ -81,11 +81,11 @@ fn imported(database: &[u8]) -> io::Result<Imported> {
 }
 
 #[test]
-fn a_state_comes_back_with_history_leases_and_accounts() {
+fn state_with_history_leases_and_accounts_round_trips() {
     for seed in 0..40 {
         let state = random_state(seed, 4 * seed);
-        let Imported { state: back, cluster, notes } = imported(&database(&state)).unwrap();
-        assert_eq!((cluster.as_deref(), notes.len()), (Some("old"), 0), "seed {seed}");
+        let Imported { state: back, cluster, warnings } = imported(&database(&state)).unwrap();
+        assert_eq!((cluster.as_deref(), warnings.len()), (Some("old"), 0), "seed {seed}");
         assert_eq!((back.store.digest(), changes(&back)), (state.store.digest(), changes(&state)), "{seed}");
         for lease in state.store.leases() {
             assert_eq!(back.store.lease(lease).unwrap().keys, state.store.lease(lease).unwrap().keys);
@@ -98,7 +98,7 @@ fn a_state_comes_back_with_history_leases_and_accounts() {
 }
 
 #[test]
-fn the_key_of_tokens_depends_on_passwords_and_opens_no_account_without_one() {
+fn imported_key_depends_on_passwords_and_admits_no_passwordless_user() {
     let accounts = |seed| imported(&database(&random_state(seed, 0))).unwrap().state.accounts;
     assert_eq!(accounts(1).key(), accounts(1).key());
     assert_ne!(accounts(1).key(), accounts(2).key());
@@ -110,21 +110,24 @@ fn the_key_of_tokens_depends_on_passwords_and_opens_no_account_without_one() {
 type Record = (u64, &'static str, i64, i64);
 
 /// Imports a database like etcd's, with a finished and a scheduled compaction. The key "leased" refers to a missing lease.
-fn of_etcd(compactions: [u64; 2], records: &[Record]) -> Imported {
-    let place = |revision, step, is_delete| Place { revision: Revision(revision), step, is_delete }.encode();
-    let keys = (0..).zip(records).map(|(step, &(revision, key, create_revision, version))| {
+fn import_etcd_database(compactions: [u64; 2], records: &[Record]) -> Imported {
+    let revision_key = |revision, sub_revision, is_delete| {
+        RevisionKey { revision: Revision(revision), sub_revision, is_delete }.encode()
+    };
+    let keys = (0..).zip(records).map(|(sub_revision, &(revision, key, create_revision, version))| {
         let (mod_revision, lease) = (revision.cast_signed(), if key == "leased" { -5 } else { 0 });
         let pair =
             KeyValue { key: key.into(), create_revision, mod_revision, version, value: "v".into(), lease };
-        (place(revision, step, version == 0), Bytes::from(pair.encode_to_vec()))
+        (revision_key(revision, sub_revision, version == 0), Bytes::from(pair.encode_to_vec()))
     });
     let keys: Vec<_> = keys.collect();
-    let meta = [0, 1].map(|at| (Bytes::from(schema::COMPACTIONS[at]), place(compactions[at], 0, false)));
+    let meta =
+        [0, 1].map(|at| (Bytes::from(schema::COMPACTIONS[at]), revision_key(compactions[at], 0, false)));
     let buckets = || {
         let (keys, meta) = (keys.clone().into_iter(), meta.clone().into_iter());
         vec![Bucket::new(schema::KEYS, keys), Bucket::new(schema::META, meta)]
     };
-    let first = imported(&Writer::new(buckets).piece(usize::MAX)).unwrap();
+    let first = imported(&Writer::new(buckets).chunk(usize::MAX)).unwrap();
     let again = imported(&database(&first.state)).unwrap().state;
     assert_eq!((again.digest(), changes(&again)), (first.state.digest(), changes(&first.state)));
     first
@@ -142,49 +145,60 @@ fn versions_at(imported: &Imported, revision: u64) -> Vec<u64> {
 }
 
 #[test]
-fn changes_at_the_compaction_need_no_predecessors() {
-    let found = of_etcd([9, 9], &[(4, "a", 2, 2), (9, "b", 3, 5), (9, "c", 0, 0), (10, "b", 3, 6)]);
-    assert_eq!((span(&found), found.notes.len()), ((9, 10), 0));
+fn import_changes_at_compaction_need_no_predecessors() {
+    let found =
+        import_etcd_database([9, 9], &[(4, "a", 2, 2), (9, "b", 3, 5), (9, "c", 0, 0), (10, "b", 3, 6)]);
+    assert_eq!((span(&found), found.warnings.len()), ((9, 10), 0));
     assert_eq!((versions_at(&found, 9), versions_at(&found, 10)), (vec![2, 5], vec![2, 6]));
     assert!(changes(&found.state)[2].is_delete);
 }
 
 #[test]
-fn the_revision_does_not_go_back_when_its_change_is_gone() {
-    assert_eq!(span(&of_etcd([9, 9], &[(4, "a", 2, 2)])), (9, 9));
-    assert_eq!(span(&of_etcd([3, 9], &[(4, "a", 2, 2)])), (9, 9), "the compaction was under way");
-    assert_eq!(span(&of_etcd([0, 0], &[(2, "a", 2, 1), (1000, "", 0, 1)])), (1000, 1000), "it was bumped");
+fn import_without_newest_change_keeps_revision() {
+    assert_eq!(span(&import_etcd_database([9, 9], &[(4, "a", 2, 2)])), (9, 9));
+    assert_eq!(
+        span(&import_etcd_database([3, 9], &[(4, "a", 2, 2)])),
+        (9, 9),
+        "the compaction was in progress"
+    );
+    assert_eq!(
+        span(&import_etcd_database([0, 0], &[(2, "a", 2, 1), (1000, "", 0, 1)])),
+        (1000, 1000),
+        "it was bumped"
+    );
 }
 
 #[test]
-fn what_a_compaction_under_way_has_left_is_dropped() {
-    let found = of_etcd([0, 7], &[(3, "a", 0, 0), (4, "b", 2, 2), (5, "b", 0, 0), (8, "a", 8, 1)]);
+fn import_during_compaction_drops_leftovers() {
+    let found =
+        import_etcd_database([0, 7], &[(3, "a", 0, 0), (4, "b", 2, 2), (5, "b", 0, 0), (8, "a", 8, 1)]);
     assert_eq!((span(&found), versions_at(&found, 7), versions_at(&found, 8)), ((7, 8), vec![], vec![1]));
 }
 
 #[test]
-fn history_begins_behind_its_last_gap() {
-    let found = of_etcd([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 2), (7, "a", 2, 3), (8, "b", 8, 1)]);
+fn import_with_history_gap_compacts_up_to_gap() {
+    let found =
+        import_etcd_database([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 2), (7, "a", 2, 3), (8, "b", 8, 1)]);
     assert_eq!((span(&found), versions_at(&found, 6), versions_at(&found, 8)), ((6, 8), vec![2], vec![3, 1]));
-    assert!(found.notes[0].contains("compacted at revision 6"));
-    let found = of_etcd([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 7), (4, "a", 2, 8)]);
+    assert!(found.warnings[0].contains("compacted at revision 6"));
+    let found = import_etcd_database([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 7), (4, "a", 2, 8)]);
     assert_eq!((span(&found), versions_at(&found, 3)), ((3, 4), vec![7]));
 }
 
 #[test]
-fn a_key_whose_lease_is_missing_stays() {
-    let found = of_etcd([0, 0], &[(2, "leased", 2, 1)]);
+fn import_key_with_missing_lease_keeps_key() {
+    let found = import_etcd_database([0, 0], &[(2, "leased", 2, 1)]);
     let lease = found.state.store.lease(LeaseId(-5)).unwrap();
     assert_eq!((lease.keys, lease.ttl_seconds > 1 << 30), (vec![Bytes::from("leased")], true));
-    assert!(found.notes[0].contains("leases that it lacks"));
+    assert!(found.warnings[0].contains("leases that it lacks"));
 }
 
 #[test]
-fn flipped_bytes_give_a_refusal_or_a_sound_state() {
-    let (mut file, dice) = (database(&random_state(5, 12)), &mut Prng::of(1, NodeId(1)));
-    let telling: Vec<_> = (0..file.len()).filter(|at| ![0, 7].contains(&file[*at])).collect();
+fn import_flipped_bytes_fails_or_gives_valid_state() {
+    let (mut file, rng) = (database(&random_state(5, 12)), &mut Prng::of(1, NodeId(1)));
+    let structural: Vec<_> = (0..file.len()).filter(|at| ![0, 7].contains(&file[*at])).collect();
     for _ in 0..2000 {
-        let (at, flipped) = (telling[dice.below(telling.len() as u64) as usize], 1_u8 << dice.below(8));
+        let (at, flipped) = (structural[rng.below(structural.len() as u64) as usize], 1_u8 << rng.below(8));
         file[at] ^= flipped;
         if let Err(error) = imported(&file) {
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "byte {at}: {error}");
@@ -199,11 +213,11 @@ fn backup_of(file: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 #[test]
-fn a_refusal_names_its_cause() {
+fn invalid_file_error_names_cause() {
     let file = with_hash(database(&random_state(1, 10)));
     let mut flipped = file.clone();
     flipped[3000] ^= 1;
-    let other = Writer::new(|| vec![Bucket::new("other", std::iter::empty())]).piece(usize::MAX);
+    let other = Writer::new(|| vec![Bucket::new("other", std::iter::empty())]).chunk(usize::MAX);
     for (file, cause) in [
         (&flipped[..], "SHA-256"),
         (&file[..file.len() - 1], "ends early"),
@@ -225,7 +239,7 @@ async fn restored(backup: Vec<u8>) -> State {
 }
 
 #[tokio::test]
-async fn a_file_gives_the_same_backup_each_time_and_quorate_restores_it() {
+async fn backup_from_snapshot_is_deterministic_and_restorable() {
     let mut state = random_state(3, 50);
     let long = Command::Transaction(Transaction::new().then(Put::new("long", vec![1; 1 << 20])));
     state.apply(AT, state::Command::As(Caller::Server, long)).unwrap();
@@ -237,7 +251,7 @@ async fn a_file_gives_the_same_backup_each_time_and_quorate_restores_it() {
 }
 
 #[tokio::test]
-async fn a_file_of_the_earlier_format_is_restored() {
+async fn legacy_format_file_is_restored() {
     let builder = Node::builder("old", 1, [1], random_state(4, 20)).engine::<Raft>();
     let node = builder.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
     let mut file = Vec::new();

@@ -144,7 +144,12 @@ impl State {
         self.version >= KEY_REPLACEMENT
     }
 
-    fn carry_out(&mut self, at: ApplyContext, caller: &Caller, command: coordination::Command) -> Answer {
+    fn apply_to_store(
+        &mut self,
+        at: ApplyContext,
+        caller: &Caller,
+        command: coordination::Command,
+    ) -> Answer {
         if let Err(refusal) = self.accounts.check(caller, &command, &self.store) {
             // A rejected command still advances time, so that leases expire.
             let _ = self.store.apply(at, coordination::Command::Tick);
@@ -169,8 +174,8 @@ impl StateMachine for State {
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
         self.published.log_time_ms.store(at.time.0, Ordering::Relaxed);
         match command {
-            Command::Store(command) => self.carry_out(at, &Caller::Nobody, command),
-            Command::As(caller, command) => self.carry_out(at, &caller, command),
+            Command::Store(command) => self.apply_to_store(at, &Caller::Nobody, command),
+            Command::As(caller, command) => self.apply_to_store(at, &caller, command),
             Command::Account(caller, change) => {
                 self.change_accounts(&caller, change).map_err(Refusal::Account)?;
                 Ok(Done::Revision(self.store.contents().revision()))
@@ -199,7 +204,7 @@ impl StateMachine for State {
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        let (alarms, accounts, members) = read_beginning(from)?;
+        let (alarms, accounts, members) = read_header(from)?;
         self.store.restore(from)?;
         (self.alarms, self.accounts, self.members) = (alarms, accounts.into(), members);
         self.published.accounts.send_replace(self.accounts.clone());
@@ -230,7 +235,7 @@ impl StateMachine for State {
     }
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        read_beginning(from)?;
+        read_header(from)?;
         Store::proofread(version, from)
     }
 
@@ -283,7 +288,7 @@ fn write_part(part: &impl Payload, out: &mut dyn Write) -> io::Result<()> {
 }
 
 /// Reads the parts of a snapshot that precede the store.
-fn read_beginning(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failure> {
+fn read_header(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failure> {
     let mut magic = [0; MAGIC.len()];
     from.read_exact(&mut magic)?;
     let mut alarms = Alarms::new();
@@ -294,7 +299,7 @@ fn read_beginning(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Fa
     let mut accounts = match &magic {
         MAGIC => Accounts::default(),
         MAGIC_WITH_ACCOUNTS => read_part(from, u32::MAX)?,
-        _ => return Err(Failure("the snapshot is not one of quorate-etcd".to_owned())),
+        _ => return Err(Failure("the snapshot was not written by quorate-etcd".to_owned())),
     };
     accounts.derive();
     Ok((alarms, accounts, read_part(from, MEMBERS_BYTES_MAX)?))

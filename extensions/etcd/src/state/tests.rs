@@ -11,13 +11,13 @@ fn filled() -> State {
     let at = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
     let put = Transaction::new().then(Put::new("a", "1"));
     state.apply(at, coordination::Command::Transaction(put).into()).unwrap();
-    let told = Announcement { name: "n1".to_owned(), ..Announcement::default() };
-    state.apply(at, Command::Announce(NodeId(7), Some(told))).unwrap();
+    let announcement = Announcement { name: "n1".to_owned(), ..Announcement::default() };
+    state.apply(at, Command::Announce(NodeId(7), Some(announcement))).unwrap();
     state
 }
 
 #[test]
-fn a_restored_state_is_the_one_that_was_written() {
+fn snapshot_without_accounts_round_trips() {
     let (state, mut bytes) = (filled(), Vec::new());
     state.snapshot().write_to(&mut bytes).unwrap();
     State::proofread(0, &mut &bytes[..]).unwrap();
@@ -52,7 +52,7 @@ fn written(state: &State) -> Vec<u8> {
 }
 
 #[test]
-fn restored_accounts_permit_the_same() {
+fn snapshot_with_accounts_restores_permissions() {
     let state = with_accounts();
     let (mut restored, bytes) = (State::default(), written(&state));
     State::proofread(1, &mut &bytes[..]).unwrap();
@@ -66,7 +66,7 @@ fn restored_accounts_permit_the_same() {
 }
 
 #[test]
-fn an_alarm_is_in_snapshots_until_it_is_disarmed() {
+fn snapshot_contains_alarm_until_disarmed() {
     let (mut state, at) = (with_accounts(), ApplyContext { index: Index(3), offset: 0, time: LogTime(0) });
     let (before, alarm) = (written(&state), Alarm { member: 7, kind: 1 });
     state.apply(at, Command::Raise(alarm)).unwrap();
@@ -79,7 +79,7 @@ fn an_alarm_is_in_snapshots_until_it_is_disarmed() {
 
 /// The bytes are from the version before accounts. They hold 1 member's announcement and the key "a".
 #[test]
-fn a_snapshot_from_before_accounts_opens_and_is_written_the_same() {
+fn snapshot_from_version_before_accounts_round_trips() {
     let hex = "51524554434430314300000001b8aa88dfb1b1ebbc7d0764656661756c740116687474703a2f2f3132372e302e302e313a32 \
         343731310116687474703a2f2f3132372e302e302e313a3234373130005152434f4f52443102000000000000000000000000 \
         00000022ae1baaa2010000270400000000000001a475489a77f6f53458020000000000002f1a0a0000000000000001020000 \
@@ -95,7 +95,7 @@ fn a_snapshot_from_before_accounts_opens_and_is_written_the_same() {
 }
 
 #[test]
-fn a_refused_command_changes_nothing_and_lets_time_pass() {
+fn rejected_command_only_advances_time() {
     let mut state = with_accounts();
     let put = || coordination::Command::Transaction(Transaction::new().then(Put::new("b", "1")));
     let at = |time| ApplyContext { index: Index(3), offset: 0, time: LogTime(time) };
@@ -113,7 +113,7 @@ fn a_refused_command_changes_nothing_and_lets_time_pass() {
 }
 
 #[test]
-fn a_snapshot_that_was_cut_or_belongs_to_others_is_refused() {
+fn snapshot_truncated_or_with_wrong_magic_is_rejected() {
     for mut bytes in [written(&filled()), written(&with_accounts())] {
         for length in 0..bytes.len() {
             assert!(State::default().restore(&mut &bytes[..length]).is_err(), "{length} bytes");

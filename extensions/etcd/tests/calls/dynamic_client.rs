@@ -13,7 +13,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-pub(crate) struct Interface {
+/// A gRPC client that builds messages from their descriptors at run time.
+pub(crate) struct DynamicClient {
     pool: DescriptorPool,
     channel: Channel,
     /// The latest token of each user.
@@ -24,7 +25,7 @@ pub(crate) struct Interface {
 pub(crate) struct Stream {
     method: MethodDescriptor,
     requests: UnboundedSender<Bytes>,
-    answers: Result<Streaming<Bytes>, Status>,
+    responses: Result<Streaming<Bytes>, Status>,
 }
 
 /// A codec that passes messages through as bytes.
@@ -65,10 +66,10 @@ impl Decoder for AsBytes {
     }
 }
 
-impl Interface {
+impl DynamicClient {
     pub(crate) async fn connect(url: String) -> Self {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
-        let interface = protox::compile(["auth.proto", "lock.proto", "election.proto"], [folder]).unwrap();
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
+        let interface = protox::compile(["auth.proto", "lock.proto", "election.proto"], [directory]).unwrap();
         let pool = DescriptorPool::from_file_descriptor_set(interface).unwrap();
         let channel = Endpoint::from_shared(url).unwrap().connect().await.unwrap();
         Self { pool, channel, tokens: Mutex::default() }
@@ -101,18 +102,18 @@ impl Interface {
         let method = self.method(name);
         let message = encoded(method.input(), request);
         let sent = self.request(user, message.clone());
-        let answer = self.ready().await.unary(sent, path(&method), AsBytes).await;
-        let answer = answer.map(tonic::Response::into_inner);
-        if let ("Auth/Authenticate", Ok(answer)) = (name, &answer) {
+        let response = self.ready().await.unary(sent, path(&method), AsBytes).await;
+        let response = response.map(tonic::Response::into_inner);
+        if let ("Auth/Authenticate", Ok(response)) = (name, &response) {
             let text = |message, bytes: &Bytes, field| {
                 let message = DynamicMessage::decode(message, bytes.clone()).unwrap();
                 message.get_field_by_name(field).unwrap().as_str().unwrap().to_owned()
             };
             let (user, token) =
-                (text(method.input(), &message, "name"), text(method.output(), answer, "token"));
+                (text(method.input(), &message, "name"), text(method.output(), response, "token"));
             self.tokens.lock().unwrap().insert(user, token);
         }
-        shown(&method, answer)
+        format_response(&method, response)
     }
 
     /// Opens a keep-alive or watch stream, depending on the first `request`, and sends that request.
@@ -121,9 +122,9 @@ impl Interface {
             self.method(if request.starts_with("id:") { "Lease/LeaseKeepAlive" } else { "Watch/Watch" });
         let (requests, receiver) = unbounded();
         requests.unbounded_send(encoded(method.input(), request)).unwrap();
-        let answers =
+        let responses =
             self.ready().await.streaming(self.request(user, receiver), path(&method), AsBytes).await;
-        Stream { method, requests, answers: answers.map(tonic::Response::into_inner) }
+        Stream { method, requests, responses: responses.map(tonic::Response::into_inner) }
     }
 }
 
@@ -132,15 +133,15 @@ impl Stream {
         self.requests.unbounded_send(encoded(self.method.input(), request)).unwrap();
     }
 
-    pub(crate) async fn hear(&mut self) -> String {
-        let answer = match &mut self.answers {
-            Ok(answers) => answers.message().await,
+    pub(crate) async fn receive(&mut self) -> String {
+        let response = match &mut self.responses {
+            Ok(responses) => responses.message().await,
             Err(status) => Err(status.clone()),
         };
-        match answer {
+        match response {
             Ok(None) => "the end".to_owned(),
-            Ok(Some(message)) => shown(&self.method, Ok(message)),
-            Err(status) => shown(&self.method, Err(status)),
+            Ok(Some(message)) => format_response(&self.method, Ok(message)),
+            Err(status) => format_response(&self.method, Err(status)),
         }
     }
 }
@@ -155,12 +156,12 @@ fn encoded(message: MessageDescriptor, text: &str) -> Bytes {
 }
 
 /// Formats a response, without the fields that differ between clusters.
-fn shown(method: &MethodDescriptor, answer: Result<Bytes, Status>) -> String {
-    let answer = match answer {
-        Ok(answer) => answer,
+fn format_response(method: &MethodDescriptor, response: Result<Bytes, Status>) -> String {
+    let response = match response {
+        Ok(response) => response,
         Err(status) => return format!("{:?}: {}", status.code(), status.message()),
     };
-    let mut message = DynamicMessage::decode(method.output(), answer).unwrap();
+    let mut message = DynamicMessage::decode(method.output(), response).unwrap();
     if let Some(Value::Message(header)) = message.get_field_by_name_mut("header") {
         ["cluster_id", "member_id", "raft_term"].iter().for_each(|field| header.clear_field_by_name(field));
         // etcd 3.4 leaves this header empty.

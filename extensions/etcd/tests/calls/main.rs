@@ -13,7 +13,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-mod interface;
+mod dynamic_client;
 mod ports;
 mod requests;
 
@@ -24,14 +24,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::{LocalNetwork, MemoryLog, Node, NodeConfig, Raft};
-use quorate_etcd::{Offer, Server, ServerConfig, State, Tls};
+use quorate_etcd::{PortServices, Server, ServerConfig, State, Tls};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-use interface::{Interface, Stream};
+use dynamic_client::{DynamicClient, Stream};
 
 /// The files of the table, in order. The store's state carries over between them.
-const PAGES: [&str; 7] = [
+const FILES: [&str; 7] = [
     "keys.txt",
     "transactions.txt",
     "watches.txt",
@@ -46,7 +46,8 @@ async fn first_member(
     members: u64,
     node: NodeConfig,
     server: &ServerConfig,
-    (offer, tls): (Offer, Option<Tls>),
+    services: PortServices,
+    tls: Option<Tls>,
 ) -> (Node<State>, SocketAddr) {
     let state = State::default();
     let watches = state.watches();
@@ -58,73 +59,73 @@ async fn first_member(
     let server = Server::with_config(node.clone(), watches, server).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(async move { server.accept_for(listener, offer, tls).await });
+    tokio::spawn(async move { server.accept_for(listener, services, tls).await });
     (node, address)
 }
 
 /// Starts member 1 of a cluster of `members`, without TLS and with the lowest bcrypt cost. Returns the node and its client URL.
-async fn ours(members: u64, node: NodeConfig) -> (Node<State>, String) {
+async fn start_plain(members: u64, node: NodeConfig) -> (Node<State>, String) {
     let server = ServerConfig::default().bcrypt_cost(4);
-    let (node, address) = first_member(members, node, &server, (Offer::Everything, None)).await;
+    let (node, address) = first_member(members, node, &server, PortServices::Everything, None).await;
     (node, format!("http://{address}"))
 }
 
-fn page(name: &str) -> PathBuf {
+fn table_file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/calls").join(name)
 }
 
 /// Replays the requests of a file, and returns its text with the server's actual responses.
-async fn answered(interface: &Interface, page: &str) -> String {
+async fn replay(client: &DynamicClient, table: &str) -> String {
     let (mut text, mut streams) = (String::new(), HashMap::<&str, Stream>::new());
-    for line in page.lines().filter(|line| !line.starts_with("  ")) {
+    for line in table.lines().filter(|line| !line.starts_with("  ")) {
         text.push_str(line);
         text.push('\n');
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         let (user, line) = line.split_once(" | ").map_or((None, line), |(user, line)| (Some(user), line));
-        let answer = if let Some((name, request)) = line.split_once(" < ") {
+        let response = if let Some((name, request)) = line.split_once(" < ") {
             match streams.get(name) {
                 Some(stream) => stream.send(request),
-                None => drop(streams.insert(name, interface.open(user, request).await)),
+                None => drop(streams.insert(name, client.open(user, request).await)),
             }
             continue;
         } else if let Some(name) = line.strip_suffix(" >") {
-            let heard = timeout(Duration::from_secs(20), streams.get_mut(name).unwrap().hear());
-            heard.await.unwrap_or_else(|_| "nothing".to_owned())
+            let received = timeout(Duration::from_secs(20), streams.get_mut(name).unwrap().receive());
+            received.await.unwrap_or_else(|_| "nothing".to_owned())
         } else {
             let (method, request) = line.split_once(' ').unwrap_or((line, ""));
-            interface.call(user, method, request).await
+            client.call(user, method, request).await
         };
         text.push_str("  ");
-        text.push_str(&answer);
+        text.push_str(&response);
         text.push('\n');
     }
     text
 }
 
 #[tokio::test]
-async fn every_call_is_answered_as_etcd_answers_it() {
-    let foreign = std::env::var("ETCD").ok();
-    let server = match &foreign {
+async fn every_call_matches_recorded_etcd_response() {
+    let etcd_url = std::env::var("ETCD").ok();
+    let server = match &etcd_url {
         Some(url) => url.clone(),
-        None => ours(1, NodeConfig::default()).await.1,
+        None => start_plain(1, NodeConfig::default()).await.1,
     };
-    let interface = Interface::connect(server).await;
+    let client = DynamicClient::connect(server).await;
     let mut wrong = Vec::new();
-    for name in PAGES {
-        let wanted = fs::read_to_string(page(name)).unwrap();
-        let answered = answered(&interface, &wanted).await;
-        if foreign.is_some() && std::env::var_os("RECORD").is_some() {
-            fs::write(page(name), answered).unwrap();
+    for name in FILES {
+        let wanted = fs::read_to_string(table_file(name)).unwrap();
+        let actual = replay(&client, &wanted).await;
+        if etcd_url.is_some() && std::env::var_os("RECORD").is_some() {
+            fs::write(table_file(name), actual).unwrap();
             continue;
         }
-        let lines = answered.lines().zip(wanted.lines()).enumerate();
-        let different = lines.filter(|(_, (answer, wanted))| answer != wanted);
-        wrong.extend(different.map(|(line, (answer, wanted))| {
-            format!("{name}:{}\n  wanted {wanted}\n  got    {answer}\n", line + 1)
+        let lines = actual.lines().zip(wanted.lines()).enumerate();
+        let different = lines.filter(|(_, (response, wanted))| response != wanted);
+        wrong.extend(different.map(|(line, (response, wanted))| {
+            format!("{name}:{}\n  wanted {wanted}\n  got    {response}\n", line + 1)
         }));
-        assert_eq!(answered.lines().count(), wanted.lines().count(), "{name}: an answer is missing");
+        assert_eq!(actual.lines().count(), wanted.lines().count(), "{name}: a response is missing");
     }
     assert!(wrong.is_empty(), "{}", wrong.concat());
 }

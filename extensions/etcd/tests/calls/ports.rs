@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::first_member;
 use credentials::tls::{Certificate, authorities, caller};
 use quorate::{Node, NodeConfig};
-use quorate_etcd::{AccountChange, Caller, Command, Hidden, Offer, Server, ServerConfig, State, Tls};
+use quorate_etcd::{AccountChange, Caller, Command, Hidden, PortServices, Server, ServerConfig, State, Tls};
 use rcgen::DnType;
 use tempfile::TempDir;
 use tests::authority::Authority;
@@ -19,26 +19,26 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// Starts a cluster of 1 member, and returns its client address.
-async fn serve(offer: Offer, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
-    first_member(1, NodeConfig::default(), &ServerConfig::default(), (offer, tls)).await
+async fn serve(services: PortServices, tls: Option<Tls>) -> (Node<State>, SocketAddr) {
+    first_member(1, NodeConfig::default(), &ServerConfig::default(), services, tls).await
 }
 
-async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<String> {
+async fn http_request(mut stream: impl AsyncRead + AsyncWrite + Unpin, request: &str) -> io::Result<String> {
     stream
         .write_all(format!("{request} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").as_bytes())
         .await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
 }
 
 async fn get(address: SocketAddr, path: &str) -> String {
-    ask(TcpStream::connect(address).await.unwrap(), &format!("GET {path}")).await.unwrap()
+    http_request(TcpStream::connect(address).await.unwrap(), &format!("GET {path}")).await.unwrap()
 }
 
 #[tokio::test]
-async fn probes_and_dashboards_find_what_etcd_shows() {
-    let (_node, address) = serve(Offer::Everything, None).await;
+async fn http_endpoints_match_etcd() {
+    let (_node, address) = serve(PortServices::Everything, None).await;
     for (path, status, shown) in [
         ("/health", "200", r#"{"health":"true","reason":""}"#),
         ("/health?serializable=true", "200", r#""health":"true""#),
@@ -48,17 +48,21 @@ async fn probes_and_dashboards_find_what_etcd_shows() {
         ("/metrics", "200", "\netcd_server_has_leader 1\n"),
         ("/v3/kv/range", "404", "not found"),
     ] {
-        let answer = get(address, path).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(shown), "{answer}");
+        let response = get(address, path).await;
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status}")) && response.contains(shown),
+            "{response}"
+        );
     }
-    let refused = ask(TcpStream::connect(address).await.unwrap(), "POST /health").await.unwrap();
+    let refused = http_request(TcpStream::connect(address).await.unwrap(), "POST /health").await.unwrap();
     assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
 }
 
 #[tokio::test]
-async fn a_client_beyond_the_limit_waits_until_another_one_leaves() {
+async fn connection_above_limit_waits_for_free_slot() {
     let config = ServerConfig::default().connections_max(1);
-    let (_node, address) = first_member(1, NodeConfig::default(), &config, (Offer::Everything, None)).await;
+    let (_node, address) =
+        first_member(1, NodeConfig::default(), &config, PortServices::Everything, None).await;
     let first = TcpStream::connect(address).await.unwrap();
     let mut second = pin!(get(address, "/livez"));
     timeout(Duration::from_millis(100), &mut second).await.unwrap_err();
@@ -67,12 +71,12 @@ async fn a_client_beyond_the_limit_waits_until_another_one_leaves() {
 }
 
 #[tokio::test]
-async fn calls_are_counted_unless_their_method_is_made_up() {
-    let (_node, address) = serve(Offer::Everything, None).await;
+async fn metrics_count_only_known_methods() {
+    let (_node, address) = serve(PortServices::Everything, None).await;
     for method in ["Put", "Put", "Invented"] {
         let call =
             format!("POST /etcdserverpb.KV/{method} HTTP/1.1\r\nContent-Type: application/grpc\r\nX: ");
-        ask(TcpStream::connect(address).await.unwrap(), &call).await.unwrap();
+        http_request(TcpStream::connect(address).await.unwrap(), &call).await.unwrap();
     }
     let shown = get(address, "/metrics").await;
     let counted =
@@ -81,11 +85,11 @@ async fn calls_are_counted_unless_their_method_is_made_up() {
 }
 
 #[tokio::test]
-async fn a_port_for_metrics_shows_no_key() {
-    let (_node, address) = serve(Offer::Metrics, None).await;
+async fn metrics_port_rejects_grpc() {
+    let (_node, address) = serve(PortServices::Metrics, None).await;
     assert!(get(address, "/health").await.contains("true"));
     let range = "POST /etcdserverpb.KV/Range HTTP/1.1\r\nContent-Type: application/grpc\r\nX: ";
-    let refused = ask(TcpStream::connect(address).await.unwrap(), range).await.unwrap();
+    let refused = http_request(TcpStream::connect(address).await.unwrap(), range).await.unwrap();
     assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
 }
 
@@ -95,14 +99,14 @@ fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
 }
 
 /// Returns a server's TLS configuration that requires client certificates from `authority`, and the directory with its files.
-fn demanding(authority: &Authority) -> (Tls, TempDir) {
-    let folder = tempfile::tempdir().unwrap();
+fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
+    let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: Vec<u8>| {
-        std::fs::write(folder.path().join(name), text).unwrap();
-        folder.path().join(name)
+        std::fs::write(directory.path().join(name), text).unwrap();
+        directory.path().join(name)
     };
     let ([certificate, key], root) = (signed(authority, "member"), file("ca.pem", authority.pem()));
-    (Tls::from_files(file("own.pem", certificate), file("key.pem", key), Some(root)).unwrap(), folder)
+    (Tls::from_files(file("own.pem", certificate), file("key.pem", key), Some(root)).unwrap(), directory)
 }
 
 /// Connects with a client certificate for `name`, or without a certificate.
@@ -124,16 +128,16 @@ async fn put(address: SocketAddr, authority: &Authority, name: &str) -> String {
     let request = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\
         Content-Type: application/grpc\r\nContent-Length: 8\r\n\r\n\0\0\0\0\x03\x0a\x01a";
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    String::from_utf8_lossy(&answer).into_owned()
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    String::from_utf8_lossy(&response).into_owned()
 }
 
 #[tokio::test]
-async fn a_certificate_names_its_user() {
+async fn client_certificate_identifies_user() {
     let authority = Authority::default();
-    let (tls, _folder) = demanding(&authority);
-    let (node, address) = serve(Offer::Everything, Some(tls.name_users())).await;
+    let (tls, _directory) = mutual_tls(&authority);
+    let (node, address) = serve(PortServices::Everything, Some(tls.name_users())).await;
     let text = ToOwned::to_owned;
     for change in [
         AccountChange::AddUser { name: text("root"), password: None },
@@ -146,27 +150,27 @@ async fn a_certificate_names_its_user() {
     for (name, refused) in
         [("ann", "permission%20denied"), ("nobody", "permission%20denied"), ("", "user%20name%20is%20empty")]
     {
-        let answer = put(address, &authority, name).await;
-        assert!(answer.contains(refused), "{name}: {answer}");
+        let response = put(address, &authority, name).await;
+        assert!(response.contains(refused), "{name}: {response}");
     }
-    let answer = put(address, &authority, "root").await;
-    assert!(answer.starts_with("HTTP/1.1 200") && !answer.contains("denied"), "{answer}");
+    let response = put(address, &authority, "root").await;
+    assert!(response.starts_with("HTTP/1.1 200") && !response.contains("denied"), "{response}");
 }
 
 #[tokio::test]
-async fn an_encrypted_port_admits_clients_with_the_right_certificate() {
+async fn mutual_tls_port_requires_client_certificate() {
     let authority = Authority::default();
-    let (tls, _folder) = demanding(&authority);
-    let (_node, address) = serve(Offer::Everything, Some(tls)).await;
-    let health = async |name| ask(connect(address, &authority, name).await?, "GET /health").await;
+    let (tls, _directory) = mutual_tls(&authority);
+    let (_node, address) = serve(PortServices::Everything, Some(tls)).await;
+    let health = async |name| http_request(connect(address, &authority, name).await?, "GET /health").await;
     assert!(health(Some("client")).await.unwrap().contains("true"));
     health(None).await.unwrap_err();
 }
 
 #[tokio::test]
-async fn an_option_outside_of_its_range_is_refused() {
+async fn config_option_out_of_range_is_rejected() {
     let [node] = quorate::local::cluster(State::default).unwrap();
     let config = ServerConfig::default().bcrypt_cost(99);
-    let refusal = Server::with_config(node, State::default().watches(), &config).err().unwrap().to_string();
-    assert!(["bcrypt_cost", "99", "31"].iter().all(|part| refusal.contains(part)), "{refusal}");
+    let error = Server::with_config(node, State::default().watches(), &config).err().unwrap().to_string();
+    assert!(["bcrypt_cost", "99", "31"].iter().all(|part| error.contains(part)), "{error}");
 }

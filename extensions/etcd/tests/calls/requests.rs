@@ -25,12 +25,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 /// Timeout for any step. Generous, because the machine may be loaded.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts member 1 of a cluster of `members` and connects to it. The other members do not run.
-async fn first_of(members: u64) -> (Node<State>, Channel) {
+async fn connect_to_first(members: u64) -> (Node<State>, Channel) {
     let (node, url) =
-        crate::ours(members, NodeConfig::default().request_deadline(Duration::from_secs(2))).await;
+        crate::start_plain(members, NodeConfig::default().request_deadline(Duration::from_secs(2))).await;
     (node, Endpoint::from_shared(url).unwrap().connect().await.unwrap())
 }
 
@@ -67,8 +67,8 @@ fn with<T>(token: &str, message: T) -> Request<T> {
 }
 
 #[tokio::test]
-async fn who_leaves_the_queue_for_a_lock_holds_nobody_up_and_can_come_back() {
-    let (_node, channel) = first_of(1).await;
+async fn cancelled_lock_request_blocks_nobody_and_can_retry() {
+    let (_node, channel) = connect_to_first(1).await;
     for id in 1..=3 {
         let grant = LeaseGrantRequest { ttl: 600, id };
         call::<_, LeaseGrantResponse>(&channel, "/etcdserverpb.Lease/LeaseGrant", grant).await.unwrap();
@@ -91,17 +91,17 @@ async fn who_leaves_the_queue_for_a_lock_holds_nobody_up_and_can_come_back() {
     // Once this put completes, all earlier proposals are applied.
     put(&channel, "", "k").await.unwrap();
     unlock(first).await;
-    let second = timeout(PATIENCE, second).await.unwrap().unwrap().unwrap().key;
+    let second = timeout(TIMEOUT, second).await.unwrap().unwrap().unwrap().key;
     for step in 0..100 {
         timeout(Duration::from_micros(step * 50), lock(1)).await.unwrap_err();
     }
     unlock(second).await;
-    timeout(PATIENCE, lock(3)).await.unwrap().unwrap();
+    timeout(TIMEOUT, lock(3)).await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn without_a_leader_only_reads_are_answered_that_may_be_old() {
-    let (_node, channel) = first_of(3).await;
+async fn member_without_leader_serves_only_serializable_reads() {
+    let (_node, channel) = connect_to_first(3).await;
     let read = async |serializable| {
         let range = RangeRequest { key: "a".into(), serializable, ..RangeRequest::default() };
         let success = vec![RequestOp { request: Some(Operation::RequestRange(range)) }];
@@ -115,13 +115,13 @@ async fn without_a_leader_only_reads_are_answered_that_may_be_old() {
     let path = PathAndQuery::from_static("/v3electionpb.Election/Observe");
     let request = Request::new(LeaderRequest { name: "e".into() });
     let leaders = client.server_streaming(request, path, ProstCodec::<_, LeaderResponse>::default()).await;
-    let refused = timeout(PATIENCE, leaders.unwrap().into_inner().message()).await.unwrap().unwrap_err();
+    let refused = timeout(TIMEOUT, leaders.unwrap().into_inner().message()).await.unwrap().unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
 }
 
 #[tokio::test]
-async fn a_list_in_parts_is_the_whole_list() {
-    let (_node, channel) = first_of(1).await;
+async fn range_stream_pages_add_up_to_whole_range() {
+    let (_node, channel) = connect_to_first(1).await;
     for key in ["a", "b", "c", "d", "e"] {
         let put = PutRequest { key: key.into(), value: vec![7; 300 << 10].into(), ..PutRequest::default() };
         call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await.unwrap();
@@ -154,8 +154,8 @@ async fn a_list_in_parts_is_the_whole_list() {
 }
 
 #[tokio::test]
-async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
-    let (_node, channel) = first_of(1).await;
+async fn large_range_during_writes_is_complete_and_consistent() {
+    let (_node, channel) = connect_to_first(1).await;
     // More keys than are scanned inline, and more bytes than the client buffers without reading.
     let pair = |number: i64| KeyValue {
         key: format!("{number:03}").into(),
@@ -175,7 +175,7 @@ async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
     let (path, codec) = (PathAndQuery::from_static("/etcdserverpb.KV/Range"), ProstCodec::default());
     let mut unread =
         client.server_streaming(Request::new(all.clone()), path, codec).await.unwrap().into_inner();
-    timeout(PATIENCE, put(&channel, "", "299")).await.unwrap().unwrap();
+    timeout(TIMEOUT, put(&channel, "", "299")).await.unwrap().unwrap();
     let listed: RangeResponse = unread.message().await.unwrap().unwrap();
     assert!(listed.kvs == pairs && listed.count == 300 && !listed.more);
 
@@ -186,9 +186,9 @@ async fn a_long_list_comes_whole_and_as_it_was_while_keys_change() {
 }
 
 #[tokio::test]
-async fn a_lease_that_nobody_renews_ends_with_its_keys() {
-    let (_node, channel) = first_of(1).await;
-    let mut answers = watch(&channel, "").await;
+async fn lease_without_renewal_expires_and_deletes_keys() {
+    let (_node, channel) = connect_to_first(1).await;
+    let mut responses = watch(&channel, "").await;
     // On a loaded machine, a lease may expire before its key is put.
     for id in 1.. {
         let grant = LeaseGrantRequest { ttl: 2, id };
@@ -196,15 +196,15 @@ async fn a_lease_that_nobody_renews_ends_with_its_keys() {
         let put = PutRequest { key: "a/1".into(), lease: id, ..PutRequest::default() };
         match call::<_, PutResponse>(&channel, "/etcdserverpb.KV/Put", put).await {
             Ok(_) => break,
-            Err(refusal) => assert!(id < 10, "{refusal}"),
+            Err(error) => assert!(id < 10, "{error}"),
         }
     }
-    while hear(&mut answers).await.events.iter().all(|event| event.r#type == 0) {}
+    while receive(&mut responses).await.events.iter().all(|event| event.r#type == 0) {}
 }
 
 #[tokio::test]
-async fn each_holder_of_a_lock_is_told_a_higher_fencing_token() {
-    let (_node, channel) = first_of(1).await;
+async fn fencing_token_increases_with_each_lock_holder() {
+    let (_node, channel) = connect_to_first(1).await;
     let mut tokens = Vec::new();
     for _ in 0..2 {
         let mut client = client(&channel).await;
@@ -220,7 +220,7 @@ async fn each_holder_of_a_lock_is_told_a_higher_fencing_token() {
 }
 
 /// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys under "a/".
-async fn require_accounts(node: &Node<State>, channel: &Channel) {
+async fn enable_auth(node: &Node<State>, channel: &Channel) {
     let (root, ann, role) = (|| "root".to_owned(), || "ann".to_owned(), || "r".to_owned());
     for name in [root(), ann()] {
         let add = AuthUserAddRequest { name, password: "secret".to_owned(), options: None };
@@ -248,8 +248,8 @@ async fn change_accounts(node: &Node<State>, change: AccountChange) {
 
 async fn log_in(channel: &Channel, name: &str, password: &str) -> Result<String, Status> {
     let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    let answer = call::<_, AuthenticateResponse>(channel, "/etcdserverpb.Auth/Authenticate", request).await;
-    Ok(answer?.token)
+    let response = call::<_, AuthenticateResponse>(channel, "/etcdserverpb.Auth/Authenticate", request).await;
+    Ok(response?.token)
 }
 
 async fn put(channel: &Channel, token: &str, key: &'static str) -> Result<PutResponse, Status> {
@@ -265,33 +265,33 @@ async fn watch(channel: &Channel, token: &str) -> Streaming<WatchResponse> {
     let mut client = client(channel).await;
     let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
     let requests = with(token, futures::stream::iter([create]));
-    let mut answers = client.streaming(requests, path, ProstCodec::default()).await.unwrap().into_inner();
-    assert!(hear(&mut answers).await.created);
-    answers
+    let mut responses = client.streaming(requests, path, ProstCodec::default()).await.unwrap().into_inner();
+    assert!(receive(&mut responses).await.created);
+    responses
 }
 
-async fn hear(answers: &mut Streaming<WatchResponse>) -> WatchResponse {
-    timeout(PATIENCE, answers.message()).await.unwrap().unwrap().unwrap()
+async fn receive(responses: &mut Streaming<WatchResponse>) -> WatchResponse {
+    timeout(TIMEOUT, responses.message()).await.unwrap().unwrap().unwrap()
 }
 
 #[tokio::test]
-async fn a_watch_ends_with_the_permission_and_shows_nothing_after() {
-    let (node, channel) = first_of(1).await;
+async fn watch_after_revoked_permission_is_cancelled_without_events() {
+    let (node, channel) = connect_to_first(1).await;
     let mut anonymous = watch(&channel, "").await;
-    require_accounts(&node, &channel).await;
-    let end = hear(&mut anonymous).await;
+    enable_auth(&node, &channel).await;
+    let end = receive(&mut anonymous).await;
     assert!(end.canceled && end.cancel_reason.ends_with("user name is empty"), "{end:?}");
 
     let (ann, root) = (log_in(&channel, "ann", "secret").await, log_in(&channel, "root", "secret").await);
     let (ann, root) = (ann.unwrap(), root.unwrap());
     for _ in 0..20 {
-        let mut answers = watch(&channel, &ann).await;
+        let mut responses = watch(&channel, &ann).await;
         put(&channel, &ann, "a/1").await.unwrap();
-        assert_eq!(hear(&mut answers).await.events.len(), 1);
+        assert_eq!(receive(&mut responses).await.events.len(), 1);
         let forbid = AccountChange::Forbid { role: "r".to_owned(), key: "a/".into(), range_end: "a0".into() };
         change_accounts(&node, forbid).await;
         put(&channel, &root, "a/1").await.unwrap();
-        let end = hear(&mut answers).await;
+        let end = receive(&mut responses).await;
         assert!(end.canceled && end.events.is_empty(), "{end:?}");
         assert_eq!(put(&channel, &ann, "a/1").await.unwrap_err().code(), Code::PermissionDenied);
         change_accounts(&node, permit("a/", "a0")).await;
@@ -299,9 +299,9 @@ async fn a_watch_ends_with_the_permission_and_shows_nothing_after() {
 }
 
 #[tokio::test]
-async fn a_token_ends_with_the_password_and_with_the_user() {
-    let (node, channel) = first_of(1).await;
-    require_accounts(&node, &channel).await;
+async fn token_after_password_change_or_user_deletion_is_rejected() {
+    let (node, channel) = connect_to_first(1).await;
+    enable_auth(&node, &channel).await;
     let root = log_in(&channel, "root", "secret").await.unwrap();
     let ann = log_in(&channel, "ann", "secret").await.unwrap();
     put(&channel, &ann, "a/1").await.unwrap();
@@ -324,9 +324,9 @@ async fn a_token_ends_with_the_password_and_with_the_user() {
 }
 
 #[tokio::test]
-async fn a_lock_needs_permissions_and_is_given_up_without_them() {
-    let (node, channel) = first_of(1).await;
-    require_accounts(&node, &channel).await;
+async fn lock_request_without_permission_fails_and_leaves_queue() {
+    let (node, channel) = connect_to_first(1).await;
+    enable_auth(&node, &channel).await;
     let root = log_in(&channel, "root", "secret").await.unwrap();
     let ann = log_in(&channel, "ann", "secret").await.unwrap();
     let lock = |token: &str, name: &'static str| {
@@ -343,14 +343,14 @@ async fn a_lock_needs_permissions_and_is_given_up_without_them() {
         let range = RangeRequest { key: "a/l/".into(), range_end: "a/l0".into(), ..RangeRequest::default() };
         call_as::<_, RangeResponse>(&channel, &root, "/etcdserverpb.KV/Range", range).await.unwrap().count
     };
-    timeout(PATIENCE, async { while keys().await < 2 {} }).await.unwrap();
+    timeout(TIMEOUT, async { while keys().await < 2 {} }).await.unwrap();
     let forbid = AccountChange::RevokeRole { user: "ann".to_owned(), role: "r".to_owned() };
     change_accounts(&node, forbid).await;
     let unlock = UnlockRequest { key: held };
     call_as::<_, UnlockResponse>(&channel, &root, "/v3lockpb.Lock/Unlock", unlock).await.unwrap();
-    let refused = timeout(PATIENCE, waiting).await.unwrap().unwrap().unwrap_err();
+    let refused = timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap_err();
     assert_eq!(refused.message(), "etcdserver: permission denied");
-    timeout(PATIENCE, async { while keys().await > 0 {} }).await.unwrap();
+    timeout(TIMEOUT, async { while keys().await > 0 {} }).await.unwrap();
 }
 
 /// `UserAdd` has `hashedPassword` in field 4, and `UserChangePassword` in field 3. Empty fields are not sent.
@@ -389,8 +389,8 @@ fn hashed(password: &str) -> String {
 
 #[tokio::test]
 async fn hashed_password_without_a_plain_password_is_stored() {
-    let (node, channel) = first_of(1).await;
-    require_accounts(&node, &channel).await;
+    let (node, channel) = connect_to_first(1).await;
+    enable_auth(&node, &channel).await;
     for (method, password) in [(USER_ADD, "first"), (CHANGE_PASSWORD, "second")] {
         set_password(&channel, method, "", &hashed(password)).await.unwrap();
         log_in(&channel, "bob", "").await.unwrap_err();
@@ -402,18 +402,15 @@ async fn hashed_password_without_a_plain_password_is_stored() {
 
 #[tokio::test]
 async fn empty_password_or_invalid_hash_is_refused() {
-    let (node, channel) = first_of(1).await;
-    require_accounts(&node, &channel).await;
+    let (node, channel) = connect_to_first(1).await;
+    enable_auth(&node, &channel).await;
     for method in [USER_ADD, CHANGE_PASSWORD] {
         let no_hash = STANDARD.encode("no hash");
         for (hash, words) in
             [("", "password is empty"), ("no base64", "is invalid"), (&no_hash, "is invalid")]
         {
-            let refusal = set_password(&channel, method, "", hash).await.unwrap_err();
-            assert!(
-                refusal.code() == Code::InvalidArgument && refusal.message().contains(words),
-                "{refusal}"
-            );
+            let error = set_password(&channel, method, "", hash).await.unwrap_err();
+            assert!(error.code() == Code::InvalidArgument && error.message().contains(words), "{error}");
         }
         set_password(&channel, method, "plain", "").await.unwrap();
     }

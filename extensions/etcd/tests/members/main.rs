@@ -22,7 +22,7 @@ fn everything() -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-async fn members_fail_and_return(engine: &str) {
+async fn kill_and_restart_members(engine: &str) {
     let mut cluster = Cluster::start(engine).await;
     let mut watch = cluster.watch(1, everything()).await;
     assert!(watch.message().await.unwrap().unwrap().created);
@@ -50,24 +50,24 @@ async fn members_fail_and_return(engine: &str) {
 }
 
 #[tokio::test]
-async fn no_write_and_no_event_is_lost_when_members_fail_on_raft() {
-    members_fail_and_return("raft").await;
+async fn raft_member_crashes_lose_no_write_or_event() {
+    kill_and_restart_members("raft").await;
 }
 
 #[tokio::test]
-async fn no_write_and_no_event_is_lost_when_members_fail_on_multi_paxos() {
-    members_fail_and_return("multi-paxos").await;
+async fn multi_paxos_member_crashes_lose_no_write_or_event() {
+    kill_and_restart_members("multi-paxos").await;
 }
 
 #[tokio::test]
-async fn a_member_with_another_secret_is_kept_out() {
+async fn member_with_wrong_secret_is_rejected() {
     let mut cluster = Cluster::start("raft").await;
     cluster.kill(3);
-    cluster.secret = "what a stranger guesses that the secret is";
-    assert_the_third_is_kept_out(&mut cluster).await;
+    cluster.secret = "a wrong secret that the other members do not share";
+    assert_member_3_is_rejected(&mut cluster).await;
 }
 
-async fn assert_the_third_is_kept_out(cluster: &mut Cluster) {
+async fn assert_member_3_is_rejected(cluster: &mut Cluster) {
     cluster.spawn(3, "new");
     cluster.value(1, "none".to_owned()).await;
     for _ in 0..20 {
@@ -78,36 +78,36 @@ async fn assert_the_third_is_kept_out(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn members_encrypt_with_certificates_of_their_hosts_and_admit_no_others() {
-    let (ours, foreign) = (Authority::named("ours"), Authority::named("foreign"));
+async fn peer_tls_with_wrong_authority_or_host_is_rejected() {
+    let (trusted, foreign) = (Authority::named("ours"), Authority::named("foreign"));
     let issued = |authority: &Authority, host: &str| {
         let [certificate, key] = authority.issue(&[host]);
-        Some([ours.pem(), certificate, key])
+        Some([trusted.pem(), certificate, key])
     };
-    let mut cluster = Cluster::before_its_start("raft");
-    cluster.certificates = issued(&ours, "127.0.0.1");
+    let mut cluster = Cluster::new("raft");
+    cluster.certificates = issued(&trusted, "127.0.0.1");
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.put(3, "key".to_owned()).await;
     cluster.kill(3);
-    for unfit in [issued(&foreign, "127.0.0.1"), issued(&ours, "elsewhere.example")] {
-        cluster.certificates = unfit;
-        assert_the_third_is_kept_out(&mut cluster).await;
+    for invalid in [issued(&foreign, "127.0.0.1"), issued(&trusted, "elsewhere.example")] {
+        cluster.certificates = invalid;
+        assert_member_3_is_rejected(&mut cluster).await;
     }
-    cluster.certificates = issued(&ours, "127.0.0.1");
+    cluster.certificates = issued(&trusted, "127.0.0.1");
     cluster.spawn(3, "new");
     assert!(cluster.value(3, "key".to_owned()).await.is_some());
 }
 
 #[tokio::test]
-async fn metrics_are_shown_before_there_is_a_majority() {
-    let mut cluster = Cluster::before_its_start("raft");
+async fn metrics_without_majority_are_served() {
+    let mut cluster = Cluster::new("raft");
     cluster.spawn(1, "new");
     let shown = cluster.metrics(1).await;
     assert!(shown.contains("\netcd_server_has_leader 0\n"), "{shown}");
 }
 
 #[tokio::test]
-async fn a_fourth_member_is_added_as_in_etcd() {
+async fn added_member_catches_up_and_becomes_voter() {
     let mut cluster = Cluster::start("raft").await;
     cluster.put(1, "key".to_owned()).await;
     let peer_urls = vec![cluster.peer_url(4)];
@@ -133,9 +133,9 @@ async fn a_fourth_member_is_added_as_in_etcd() {
 }
 
 #[tokio::test]
-async fn a_token_is_valid_at_every_member_also_after_restarts() {
+async fn token_is_valid_at_every_member_across_restarts() {
     let mut cluster = Cluster::start("raft").await;
-    cluster.require_accounts([1, 2, 3]).await;
+    cluster.enable_auth([1, 2, 3]).await;
     for id in 1..=3 {
         let put = PutRequest { key: "key".into(), ..PutRequest::default() };
         let refused = cluster.call::<_, PutResponse>(id, "KV/Put", put).await.unwrap_err();

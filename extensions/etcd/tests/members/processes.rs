@@ -26,12 +26,13 @@ use tonic_prost::ProstCodec;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-etcd");
 /// Timeout for any step. Generous, because the machine may be loaded.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Up to 4 member processes, with their ports and data directories.
 pub(crate) struct Cluster {
     /// Declared first, so that the processes are killed before their directory is removed.
     members: HashMap<usize, Process>,
-    folder: TempDir,
+    directory: TempDir,
     engine: String,
     client_ports: [u16; 4],
     peer_ports: [u16; 4],
@@ -48,7 +49,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(engine: &str) -> Self {
-        let mut cluster = Self::before_its_start(engine);
+        let mut cluster = Self::new(engine);
         (1..=3).for_each(|id| cluster.spawn(id, "new"));
         for id in 1..=3 {
             cluster.value(id, "none".to_owned()).await;
@@ -57,9 +58,9 @@ impl Cluster {
     }
 
     /// Creates a cluster without starting any member.
-    pub(crate) fn before_its_start(engine: &str) -> Self {
+    pub(crate) fn new(engine: &str) -> Self {
         Self {
-            folder: TempDir::new().unwrap(),
+            directory: TempDir::new().unwrap(),
             engine: engine.to_owned(),
             client_ports: free_ports(),
             peer_ports: free_ports(),
@@ -95,7 +96,7 @@ impl Cluster {
     fn add_flags<'a>(&self, command: &'a mut Command, id: usize, state: &str) -> &'a mut Command {
         let listed = (1..=id.max(3)).map(|id| format!("n{id}={}", self.peer_url(id)));
         command.arg("--name").arg(format!("n{id}"));
-        command.arg("--data-dir").arg(self.folder.path().join(format!("n{id}")));
+        command.arg("--data-dir").arg(self.directory.path().join(format!("n{id}")));
         command.arg(format!("--engine={}", self.engine));
         command.arg(format!("--listen-client-urls={}", self.client_url(id)));
         command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{}", self.metrics_ports[id - 1]));
@@ -103,12 +104,12 @@ impl Cluster {
         command.arg(format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(",")));
         command.arg(format!("--initial-cluster-state={state}"));
         command.arg(format!("--initial-cluster-token={}", self.name));
-        let secret = self.folder.path().join(format!("n{id}.secret"));
+        let secret = self.directory.path().join(format!("n{id}.secret"));
         std::fs::write(&secret, self.secret).unwrap();
         command.arg("--peer-secret-file").arg(secret);
         let flags = ["peer-trusted-ca-file", "peer-cert-file", "peer-key-file"];
         for (flag, content) in flags.iter().zip(self.certificates.iter().flatten()) {
-            let file = self.folder.path().join(format!("n{id}.{flag}"));
+            let file = self.directory.path().join(format!("n{id}.{flag}"));
             std::fs::write(&file, content).unwrap();
             command.arg(format!("--{flag}")).arg(file).arg("--peer-client-cert-auth=true");
         }
@@ -123,7 +124,7 @@ impl Cluster {
 
     /// Returns the modes of a member's data directory, its `origin.json`, its log directory and a log file.
     pub(crate) fn modes(&self, id: usize) -> [u32; 4] {
-        let data = self.folder.path().join(format!("n{id}"));
+        let data = self.directory.path().join(format!("n{id}"));
         ["", "origin.json", "log", "log/IDENTITY"]
             .map(|name| data.join(name).metadata().unwrap().permissions().mode() & 0o777)
     }
@@ -142,13 +143,13 @@ impl Cluster {
         let begin = Instant::now();
         let mut stream = loop {
             match TcpStream::connect(("127.0.0.1", self.metrics_ports[id - 1])).await {
-                Err(_) if begin.elapsed() < PATIENCE => sleep(Duration::from_millis(20)).await,
+                Err(_) if begin.elapsed() < TIMEOUT => sleep(Duration::from_millis(20)).await,
                 connected => break connected.unwrap(),
             }
         };
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await.unwrap();
         let mut shown = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut shown)).await.unwrap().unwrap();
+        timeout(TIMEOUT, stream.read_to_string(&mut shown)).await.unwrap().unwrap();
         shown
     }
 
@@ -172,11 +173,11 @@ impl Cluster {
     pub(crate) async fn snapshot(&self, id: usize) -> Result<Vec<u8>, Status> {
         let path = PathAndQuery::from_static("/etcdserverpb.Maintenance/Snapshot");
         let (mut client, request) = (self.client(id).await?, self.with_token(SnapshotRequest {}));
-        let mut pieces: Streaming<SnapshotResponse> =
+        let mut chunks: Streaming<SnapshotResponse> =
             client.server_streaming(request, path, ProstCodec::default()).await?.into_inner();
         let mut file = Vec::new();
-        while let Some(piece) = pieces.message().await? {
-            file.extend_from_slice(&piece.blob);
+        while let Some(chunk) = chunks.message().await? {
+            file.extend_from_slice(&chunk.blob);
         }
         Ok(file)
     }
@@ -190,23 +191,23 @@ impl Cluster {
         let path: PathAndQuery = format!("/etcdserverpb.{method}").parse().unwrap();
         let begin = Instant::now();
         loop {
-            let answer = match self.client(id).await {
+            let response = match self.client(id).await {
                 Ok(mut client) => {
                     client.unary(self.with_token(request.clone()), path.clone(), ProstCodec::default()).await
                 }
                 Err(status) => Err(status),
             };
-            match answer {
-                Err(status) if status.code() == Code::Unavailable && begin.elapsed() < PATIENCE => {
+            match response {
+                Err(status) if status.code() == Code::Unavailable && begin.elapsed() < TIMEOUT => {
                     sleep(Duration::from_millis(20)).await;
                 }
-                answer => return answer.map(tonic::Response::into_inner),
+                response => return response.map(tonic::Response::into_inner),
             }
         }
     }
 
     /// Adds the user `root`, grants it its role and enables authentication. The array names the member for each of the 3 steps.
-    pub(crate) async fn require_accounts(&self, [adds, grants, enables]: [usize; 3]) {
+    pub(crate) async fn enable_auth(&self, [adds, grants, enables]: [usize; 3]) {
         let root = || "root".to_owned();
         let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
         self.call::<_, AuthUserAddResponse>(adds, "Auth/UserAdd", add).await.unwrap();
@@ -218,27 +219,27 @@ impl Cluster {
     /// Logs in as `root` at member 1. All further calls carry the token.
     pub(crate) async fn log_in(&mut self) {
         let log_in = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
-        let answer: AuthenticateResponse = self.call(1, "Auth/Authenticate", log_in).await.unwrap();
-        self.token = Some(answer.token);
+        let response: AuthenticateResponse = self.call(1, "Auth/Authenticate", log_in).await.unwrap();
+        self.token = Some(response.token);
     }
 
     /// Puts a key and returns the new revision.
     pub(crate) async fn put(&self, id: usize, key: String) -> i64 {
         let put = PutRequest { key: key.into(), ..PutRequest::default() };
-        let answer: PutResponse = self.call(id, "KV/Put", put).await.unwrap();
-        answer.header.unwrap().revision
+        let response: PutResponse = self.call(id, "KV/Put", put).await.unwrap();
+        response.header.unwrap().revision
     }
 
     pub(crate) async fn value(&self, id: usize, key: String) -> Option<KeyValue> {
         let range = RangeRequest { key: key.into(), ..RangeRequest::default() };
-        let mut answer: RangeResponse = self.call(id, "KV/Range", range).await.unwrap();
-        answer.kvs.pop()
+        let mut response: RangeResponse = self.call(id, "KV/Range", range).await.unwrap();
+        response.kvs.pop()
     }
 
     pub(crate) async fn watch(&self, id: usize, request: WatchRequest) -> Streaming<WatchResponse> {
         let requests = Request::new(futures::stream::iter([request]));
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let answers = self.client(id).await.unwrap().streaming(requests, path, ProstCodec::default()).await;
-        answers.unwrap().into_inner()
+        let responses = self.client(id).await.unwrap().streaming(requests, path, ProstCodec::default()).await;
+        responses.unwrap().into_inner()
     }
 }

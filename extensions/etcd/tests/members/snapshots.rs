@@ -28,7 +28,7 @@ async fn fill(cluster: &Cluster) -> (i64, i64) {
     let put = PutRequest { key: "leased".into(), value, lease: LEASE, ..PutRequest::default() };
     cluster.call::<_, PutResponse>(1, "KV/Put", put).await.unwrap();
     let newest = cluster.put(1, "b".to_owned()).await;
-    cluster.require_accounts([1; 3]).await;
+    cluster.enable_auth([1; 3]).await;
     (compacted, newest)
 }
 
@@ -37,19 +37,19 @@ fn everything_at(revision: i64) -> RangeRequest {
 }
 
 #[tokio::test]
-async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
+async fn restore_on_any_engine_keeps_history_leases_and_users() {
     let mut old = Cluster::start("raft").await;
     let (compacted, newest) = fill(&old).await;
     assert!(old.snapshot(2).await.is_err(), "only an administrator gets one");
     old.log_in().await;
-    let folder = TempDir::new().unwrap();
-    let file = folder.path().join("backup.db");
+    let directory = TempDir::new().unwrap();
+    let file = directory.path().join("backup.db");
     fs::write(&file, old.snapshot(2).await.unwrap()).unwrap();
 
     assert_eq!(old.modes(1), PRIVATE);
     let mut token_of_last_copy = old.token.clone();
     for engine in ["raft", "multi-paxos", "paxos"] {
-        let mut new = Cluster::before_its_start(engine);
+        let mut new = Cluster::new(engine);
         assert!(new.restore(1, &file).unwrap_err().contains("another --initial-cluster-token"));
         new.name = "restored";
         for id in 1..=3 {
@@ -80,12 +80,12 @@ async fn a_cluster_of_any_engine_continues_with_a_snapshot() {
 }
 
 #[test]
-fn a_foreign_file_is_refused_and_leaves_no_folder() {
-    let (cluster, folder) = (Cluster::before_its_start("raft"), TempDir::new().unwrap());
-    let file = folder.path().join("notes.txt");
+fn restore_invalid_file_fails_and_leaves_no_directory() {
+    let (cluster, directory) = (Cluster::new("raft"), TempDir::new().unwrap());
+    let file = directory.path().join("notes.txt");
     fs::write(&file, "no snapshot").unwrap();
     for _ in 0..2 {
-        let refusal = cluster.restore(1, &file).unwrap_err();
-        assert!(refusal.contains("notes.txt: it is no snapshot of etcd or quorate-etcd; give"), "{refusal}");
+        let error = cluster.restore(1, &file).unwrap_err();
+        assert!(error.contains("notes.txt: it is no snapshot of etcd or quorate-etcd; give"), "{error}");
     }
 }

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use tokio::runtime::Runtime;
 
 use super::{
-    Scripted, any_port, connection, leader, leader_without_node_3, open, scripted, stopped, without_leader,
+    FakeNode, any_port, connection, fake_node, leader, leader_without_node_3, open, stopped, without_leader,
 };
 use crate::respond::{PAGE, PAGE_POLICY};
 use crate::{PagePassword, StatusPageConfig};
@@ -26,7 +26,7 @@ fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
 }
 
 #[test]
-fn the_policy_names_the_style_and_the_program_of_the_page() {
+fn csp_hashes_match_inline_style_and_script() {
     for kind in ["style", "script"] {
         let held = between(PAGE, &format!("<{kind}>"), &format!("</{kind}>"));
         let named = between(PAGE_POLICY, &format!("{kind}-src 'sha256-"), "'");
@@ -53,7 +53,7 @@ fn the_policy_names_the_style_and_the_program_of_the_page() {
 const MARKUP: &str = "<img src=x onerror=\"window.broken=1\"><b>bold</b>";
 
 /// Returns a fake node with HTML markup in every text that comes from the cluster.
-fn with_markup() -> Scripted {
+fn with_markup() -> FakeNode {
     let mut connections = vec![
         connection(2, ConnectionState::Closed, Some(MARKUP)),
         connection(3, ConnectionState::Open, None),
@@ -62,11 +62,11 @@ fn with_markup() -> Scripted {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let membership = members.with_address(NodeId(3), MARKUP).unwrap();
     let status = Status { connections, membership, notes: vec![MARKUP.to_owned()], ..leader() };
-    Scripted { cluster: MARKUP, status: status.into(), answers: true }
+    FakeNode { cluster: MARKUP, status: status.into(), completes_reads: true }
 }
 
 /// JavaScript that lists the texts whose contrast with their background is below WCAG 2 level AA for small text.
-const FAINT: &str = r#"(() => {
+const LOW_CONTRAST: &str = r#"(() => {
   const parts = color => color.match(/[\d.]+/g).map(Number);
   const light = ([r, g, b]) => [r, g, b].map(c => (c /= 255) <= .04045 ? c / 12.92 : ((c + .055) / 1.055) ** 2.4)
     .reduce((sum, c, at) => sum + c * [.2126, .7152, .0722][at], 0);
@@ -87,20 +87,19 @@ const FAINT: &str = r#"(() => {
 })()"#;
 
 /// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that variable is set.
-fn picture(browser: &mut Browser, name: &str) {
-    let Some(folder) = env::var_os("QUORATE_SCREENSHOTS") else { return };
-    let picture = browser.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
-    let bytes = STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
-    fs::write(Path::new(&folder).join(format!("{name}.png")), bytes).unwrap();
+fn screenshot(browser: &mut Browser, name: &str) {
+    let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else { return };
+    let screenshot = browser.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
+    let bytes = STANDARD.decode(screenshot["data"].as_str().unwrap()).unwrap();
+    fs::write(Path::new(&directory).join(format!("{name}.png")), bytes).unwrap();
 }
 
 const SHOWN: &str = "document.getElementById('verdict')?.className.includes('waiting') === false";
 const FITS: &str = "document.documentElement.scrollWidth <= innerWidth";
 
 #[test]
-fn the_page_shows_each_state_in_light_and_dark_and_on_a_phone() {
-    let Some(mut browser) = Browser::start("the_page_shows_each_state_in_light_and_dark_and_on_a_phone")
-    else {
+fn page_renders_each_state_in_light_dark_and_phone_layouts() {
+    let Some(mut browser) = Browser::start("page_renders_each_state_in_light_dark_and_phone_layouts") else {
         return;
     };
     let runtime = Runtime::new().unwrap();
@@ -115,7 +114,7 @@ fn the_page_shows_each_state_in_light_and_dark_and_on_a_phone() {
     ];
     for (name, status, headline) in states {
         let config = StatusPageConfig::default().refresh_every(Duration::from_millis(200));
-        let page = open(&runtime, any_port(), config, scripted(status));
+        let page = open(&runtime, any_port(), config, fake_node(status));
         browser.open(&format!("http://{}/", page.local_addr()));
         browser.wait_for(SHOWN);
         for (look, width, scheme) in
@@ -124,18 +123,16 @@ fn the_page_shows_each_state_in_light_and_dark_and_on_a_phone() {
             browser.resize(width, scheme);
             let shown = browser.value("document.getElementById('headline').textContent");
             assert!(shown.as_str().is_some_and(|shown| shown.contains(headline)), "{name}: {shown}");
-            assert_eq!(browser.value(FAINT), "", "{name}, {look}: faint texts");
+            assert_eq!(browser.value(LOW_CONTRAST), "", "{name}, {look}: faint texts");
             assert_eq!(browser.value(FITS), true, "{name}, {look}: wider than the window");
-            picture(&mut browser, &format!("{name}-{look}"));
+            screenshot(&mut browser, &format!("{name}-{look}"));
         }
     }
 }
 
 #[test]
-fn what_the_cluster_says_is_text_and_the_keyboard_reaches_every_link() {
-    let Some(mut browser) =
-        Browser::start("what_the_cluster_says_is_text_and_the_keyboard_reaches_every_link")
-    else {
+fn page_escapes_markup_and_links_are_keyboard_accessible() {
+    let Some(mut browser) = Browser::start("page_escapes_markup_and_links_are_keyboard_accessible") else {
         return;
     };
     let runtime = Runtime::new().unwrap();
@@ -171,7 +168,7 @@ fn what_the_cluster_says_is_text_and_the_keyboard_reaches_every_link() {
 
     drop(page);
     browser.wait_for("!document.getElementById('lost').hidden");
-    picture(&mut browser, "lost-phone");
+    screenshot(&mut browser, "lost-phone");
     *node.status.lock().unwrap() = leader();
     let _page = open(&runtime, address, config(), node);
     browser.wait_for("document.getElementById('live').textContent === 'Live'");
@@ -179,13 +176,13 @@ fn what_the_cluster_says_is_text_and_the_keyboard_reaches_every_link() {
 }
 
 #[test]
-fn the_page_keeps_itself_up_to_date_behind_a_password() {
-    let Some(mut browser) = Browser::start("the_page_keeps_itself_up_to_date_behind_a_password") else {
+fn page_with_password_keeps_refreshing() {
+    let Some(mut browser) = Browser::start("page_with_password_keeps_refreshing") else {
         return;
     };
     let runtime = Runtime::new().unwrap();
     let config = StatusPageConfig::default().refresh_every(Duration::from_millis(100));
-    let node = scripted(leader());
+    let node = fake_node(leader());
     let config = config.password(Some(PagePassword::new("open sesame")));
     let page = open(&runtime, any_port(), config, node.clone());
     browser.open(&format!("http://anybody:open%20sesame@{}/", page.local_addr()));

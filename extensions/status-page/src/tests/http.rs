@@ -9,50 +9,50 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::runtime::{self, Runtime};
 
-use super::{Scripted, any_port, leader, open, scripted, stopped, without_leader};
+use super::{FakeNode, any_port, fake_node, leader, open, stopped, without_leader};
 use crate::{MetricsText, PagePassword, PageTls, StatusPageConfig};
 
 fn send(address: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // Keep what was received before a connection reset.
-    let _ = stream.read_to_end(&mut answer);
-    String::from_utf8(answer).unwrap()
+    let _ = stream.read_to_end(&mut response);
+    String::from_utf8(response).unwrap()
 }
 
 fn get(address: SocketAddr, path: &str) -> String {
     send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n"))
 }
 
-fn code(answer: &str) -> &str {
-    answer.split(' ').nth(1).unwrap_or(answer)
+fn code(response: &str) -> &str {
+    response.split(' ').nth(1).unwrap_or(response)
 }
 
 #[test]
 fn health_and_readiness_are_distinct() {
     let runtime = Runtime::new().unwrap();
     let config = || StatusPageConfig::default().ready_max(Duration::from_millis(50));
-    let mute = Scripted { cluster: "orders", status: leader().into(), answers: false };
+    let hanging = FakeNode { cluster: "orders", status: leader().into(), completes_reads: false };
     for (node, health, ready, reason) in [
-        (scripted(leader()), "200", "200", "ok"),
-        (scripted(without_leader()), "200", "503", "a majority of the voters must run"),
-        (mute.into(), "200", "503", "took longer than 50ms"),
-        (scripted(stopped()), "503", "503", "input/output error"),
+        (fake_node(leader()), "200", "200", "ok"),
+        (fake_node(without_leader()), "200", "503", "a majority of the voters must run"),
+        (hanging.into(), "200", "503", "took longer than 50ms"),
+        (fake_node(stopped()), "503", "503", "input/output error"),
     ] {
         let page = open(&runtime, any_port(), config(), node);
-        let answers = ["/health", "/ready"].map(|path| get(page.local_addr(), path));
-        assert_eq!(answers.each_ref().map(|answer| code(answer)), [health, ready], "{answers:?}");
-        assert!(answers[1].contains(reason), "{answers:?}");
+        let responses = ["/health", "/ready"].map(|path| get(page.local_addr(), path));
+        assert_eq!(responses.each_ref().map(|response| code(response)), [health, ready], "{responses:?}");
+        assert!(responses[1].contains(reason), "{responses:?}");
     }
 }
 
 #[test]
-fn only_reading_is_served_and_only_to_clients_that_use_the_servers_name() {
+fn request_with_wrong_host_or_method_is_rejected() {
     let runtime = Runtime::new().unwrap();
     let config = StatusPageConfig::default().hosts(vec!["orders-1.example.com".to_owned()]);
-    let page = open(&runtime, any_port(), config, scripted(leader()));
+    let page = open(&runtime, any_port(), config, fake_node(leader()));
     let address = page.local_addr();
     let from = |head: &str| send(address, &format!("{head}\r\n\r\n"));
     for host in
@@ -71,9 +71,10 @@ fn only_reading_is_served_and_only_to_clients_that_use_the_servers_name() {
     assert_eq!(code(&from("GET /health HTTP/1.0")), "200", "load balancers may not");
 
     for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
-        let answer = from(&format!("{method} / HTTP/1.1\r\nHost: localhost\r\nOrigin: http://evil.example"));
-        assert_eq!(code(&answer), "405", "{method}");
-        assert!(!answer.to_lowercase().contains("access-control"), "{answer}");
+        let response =
+            from(&format!("{method} / HTTP/1.1\r\nHost: localhost\r\nOrigin: http://evil.example"));
+        assert_eq!(code(&response), "405", "{method}");
+        assert!(!response.to_lowercase().contains("access-control"), "{response}");
     }
     let head = from("HEAD / HTTP/1.1\r\nHost: localhost");
     assert!(code(&head) == "200" && head.ends_with("\r\n\r\n"), "{head}");
@@ -81,11 +82,11 @@ fn only_reading_is_served_and_only_to_clients_that_use_the_servers_name() {
 }
 
 #[test]
-fn without_the_password_only_probes_are_answered_and_learn_no_cause() {
+fn request_without_password_gets_only_probes_without_causes() {
     let runtime = Runtime::new().unwrap();
     let config = || StatusPageConfig::default().password(Some(PagePassword::new("open sesame")));
-    let page = open(&runtime, any_port(), config(), scripted(without_leader()));
-    let ask = |path: &str, header: &str| {
+    let page = open(&runtime, any_port(), config(), fake_node(without_leader()));
+    let request_with = |path: &str, header: &str| {
         send(page.local_addr(), &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n"))
     };
     // As curl and Prometheus send them: the user `prometheus` with `open sesame`, or the password alone.
@@ -95,23 +96,23 @@ fn without_the_password_only_probes_are_answered_and_learn_no_cause() {
     ];
     for path in ["/", "/metrics", "/status.json", "/elsewhere"] {
         for wrong in ["", "Authorization: Bearer sesame\r\n", "Authorization: Basic b3BlbiBzZXNhbWU6\r\n"] {
-            let answer = ask(path, wrong);
-            assert_eq!(code(&answer), "401", "{path}, {wrong}: {answer}");
+            let response = request_with(path, wrong);
+            assert_eq!(code(&response), "401", "{path}, {wrong}: {response}");
             let challenge = "\r\nwww-authenticate: Basic realm=\"quorate\", charset=\"UTF-8\"\r\n";
-            assert!(answer.contains(challenge) && !answer.contains("orders"), "{answer}");
+            assert!(response.contains(challenge) && !response.contains("orders"), "{response}");
         }
         let expected = if path == "/elsewhere" { "404" } else { "200" };
-        assert_eq!(right.map(|header| code(&ask(path, header)).to_owned()), [expected; 2], "{path}");
+        assert_eq!(right.map(|header| code(&request_with(path, header)).to_owned()), [expected; 2], "{path}");
     }
-    assert_eq!(code(&ask("/health", "")), "200");
-    assert!(ask("/ready", "").ends_with("\r\n\r\nunavailable\n"));
-    assert!(ask("/ready", right[0]).contains("a majority of the voters must run"));
-    let page = open(&runtime, any_port(), config(), scripted(stopped()));
+    assert_eq!(code(&request_with("/health", "")), "200");
+    assert!(request_with("/ready", "").ends_with("\r\n\r\nunavailable\n"));
+    assert!(request_with("/ready", right[0]).contains("a majority of the voters must run"));
+    let page = open(&runtime, any_port(), config(), fake_node(stopped()));
     assert!(get(page.local_addr(), "/health").ends_with("\r\n\r\nunavailable\n"));
 }
 
 #[test]
-fn an_open_page_and_wrong_passwords_are_logged() {
+fn unprotected_page_and_wrong_passwords_are_logged() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let lines = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
     // With a single subscriber, another test's thread could disable a call site for all threads.
@@ -121,13 +122,13 @@ fn an_open_page_and_wrong_passwords_are_logged() {
     let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let logged = |words: &str| fs::read_to_string(file.path()).unwrap().matches(words).count();
     let needs_none = "needs no password";
-    drop(open(&runtime, any_port(), StatusPageConfig::default(), scripted(leader())));
+    drop(open(&runtime, any_port(), StatusPageConfig::default(), fake_node(leader())));
     assert_eq!(logged(needs_none), 0, "only this machine reaches it");
-    drop(open(&runtime, ([0, 0, 0, 0], 0).into(), StatusPageConfig::default(), scripted(leader())));
+    drop(open(&runtime, ([0, 0, 0, 0], 0).into(), StatusPageConfig::default(), fake_node(leader())));
     assert_eq!(logged(needs_none), 1);
 
     let config = StatusPageConfig::default().password(Some(PagePassword::new("sesame")));
-    let page = open(&runtime, ([0, 0, 0, 0], 0).into(), config, scripted(leader()));
+    let page = open(&runtime, ([0, 0, 0, 0], 0).into(), config, fake_node(leader()));
     let port = page.local_addr().port();
     for header in ["", "Authorization: Bearer guess\r\n", "Authorization: Bearer guess\r\n"] {
         let request = format!("GET / HTTP/1.1\r\nHost: localhost\r\n{header}\r\n");
@@ -139,11 +140,11 @@ fn an_open_page_and_wrong_passwords_are_logged() {
 }
 
 #[test]
-fn who_is_slow_or_asks_much_is_disconnected() {
+fn slow_idle_or_oversized_request_is_disconnected() {
     let runtime = Runtime::new().unwrap();
     let quick = Duration::from_millis(300);
     let config = StatusPageConfig::default().connections_max(1).connection_max(quick).ready_max(quick / 2);
-    let page = open(&runtime, any_port(), config, scripted(leader()));
+    let page = open(&runtime, any_port(), config, fake_node(leader()));
     let begun = Instant::now();
     assert_eq!(send(page.local_addr(), "GET / HT"), "", "half a request");
     assert!(begun.elapsed() < Duration::from_secs(10));
@@ -160,47 +161,47 @@ fn who_is_slow_or_asks_much_is_disconnected() {
 }
 
 #[test]
-fn with_tls_nothing_is_answered_without() {
+fn tls_page_ignores_plaintext_requests() {
     let runtime = Runtime::new().unwrap();
     // Simulates a handshake.
     let tls = PageTls::new(|mut stream: tokio::net::TcpStream| async {
         if stream.read_u8().await? == 0x16 { Ok(stream) } else { Err(io::ErrorKind::InvalidData.into()) }
     });
-    let page = open(&runtime, any_port(), StatusPageConfig::default().tls(Some(tls)), scripted(leader()));
+    let page = open(&runtime, any_port(), StatusPageConfig::default().tls(Some(tls)), fake_node(leader()));
     let request = "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
     assert_eq!(send(page.local_addr(), request), "");
     assert_eq!(code(&send(page.local_addr(), &format!("\u{16}{request}"))), "200");
 }
 
 #[test]
-fn metrics_are_those_of_the_status_and_of_the_service() {
+fn metrics_merge_status_gauges_and_exporter_output() {
     let runtime = Runtime::new().unwrap();
     let own = "# TYPE quorate_term gauge\nquorate_term{node=\"1\"} 9\n# TYPE jobs counter\njobs 3";
     let config = StatusPageConfig::default().metrics(Some(MetricsText::new(|| own.to_owned())));
     for (config, terms) in [(StatusPageConfig::default(), "} 7\n"), (config, "} 9\n")] {
         let has_own = config.metrics.is_some();
-        let page = open(&runtime, any_port(), config, scripted(leader()));
-        let answer = get(page.local_addr(), "/metrics");
-        assert_eq!(answer.matches("\nquorate_term{").count(), 1, "a series occurs once: {answer}");
-        assert!(answer.contains(terms), "{answer}");
-        assert!(answer.contains("\nquorate_is_leader{cluster=\"orders\",node=\"1\"} 1\n"), "{answer}");
+        let page = open(&runtime, any_port(), config, fake_node(leader()));
+        let response = get(page.local_addr(), "/metrics");
+        assert_eq!(response.matches("\nquorate_term{").count(), 1, "a series occurs once: {response}");
+        assert!(response.contains(terms), "{response}");
+        assert!(response.contains("\nquorate_is_leader{cluster=\"orders\",node=\"1\"} 1\n"), "{response}");
         assert!(
-            answer
+            response
                 .contains("\nquorate_peer_matched_index{cluster=\"orders\",node=\"1\",peer=\"2\"} 184220\n")
         );
-        assert_eq!(answer.contains("\njobs 3\n"), has_own);
+        assert_eq!(response.contains("\njobs 3\n"), has_own);
     }
 }
 
 #[test]
-fn options_that_do_harm_are_refused() {
+fn config_with_invalid_options_is_rejected() {
     let refusal = |config: StatusPageConfig| config.check().unwrap_err().to_string();
     let name = |name: &str| StatusPageConfig::default().hosts(vec![name.to_owned()]);
     assert!(refusal(name("http://orders")).contains("write the name alone"));
     assert!(refusal(name("*")).contains("write the name alone"));
     let pages = [(2.into(), "javascript:alert(1)".to_owned())].into();
     assert!(refusal(StatusPageConfig::default().pages(pages)).contains("the whole address"));
-    let patient = StatusPageConfig::default().ready_max(Duration::from_secs(10));
-    assert!(refusal(patient).contains("less than connection_max"));
+    let too_long = StatusPageConfig::default().ready_max(Duration::from_secs(10));
+    assert!(refusal(too_long).contains("less than connection_max"));
     assert!(refusal(StatusPageConfig::default().connections_max(0)).contains("connections_max is 0"));
 }

@@ -10,23 +10,23 @@ use crate::StatusPageConfig;
 use crate::report::Report;
 use crate::respond::Readiness;
 
-fn told(status: &Status, readiness: Readiness, config: &StatusPageConfig) -> Value {
+fn to_json(status: &Status, readiness: Readiness, config: &StatusPageConfig) -> Value {
     serde_json::to_value(Report::new("orders".to_owned(), status, readiness, config)).unwrap()
 }
 
-fn told_when_ready(status: &Status) -> Value {
-    told(status, Ok(Duration::from_micros(250)), &StatusPageConfig::default())
+fn ready_report(status: &Status) -> Value {
+    to_json(status, Ok(Duration::from_micros(250)), &StatusPageConfig::default())
 }
 
 #[test]
-fn the_report_has_the_documented_fields() {
+fn report_has_documented_fields() {
     let member = |node: &str, role, connection, address| {
         json!({
             "node": node, "address": address, "role": role, "connection": connection, "matched_index": 184_220, "lag_entries": 0,
             "unacknowledged_bytes": if connection == "own" { Value::Null } else { 0.into() }, "needs_snapshot": false, "page": null,
         })
     };
-    let report = told_when_ready(&leader());
+    let report = ready_report(&leader());
     let expected = json!({
         "state": "healthy", "cluster": "orders", "cluster_id": null, "node": "1", "engine": "raft", "role": "leader", "leader": "1", "term": 7,
         "ready": true, "read_latency_seconds": 0.00025, "last_index": 184_220, "commit_index": 184_220, "applied_index": 184_220,
@@ -44,52 +44,52 @@ fn the_report_has_the_documented_fields() {
 }
 
 #[test]
-fn a_problem_comes_with_what_mends_it() {
-    let report = told_when_ready(&leader_without_node_3());
+fn problems_include_remedies() {
+    let report = ready_report(&leader_without_node_3());
     assert_eq!((&report["state"], &report["failures_tolerated"]), (&json!("degraded"), &json!(0)));
     assert_eq!(report["members"][2]["lag_entries"], 184_220 - 171_004);
     let problem = &report["problems"][0];
     assert!(problem["text"].as_str().unwrap().starts_with("Node 3 does not answer at 10.0.0.3:7000: "));
     assert_eq!(problem["remedies"][1]["command"], "node.remove(3)");
     let config = StatusPageConfig::default().admin_command(Some("kv admin".to_owned()));
-    let report = told(&leader_without_node_3(), Ok(Duration::ZERO), &config);
+    let report = to_json(&leader_without_node_3(), Ok(Duration::ZERO), &config);
     assert_eq!(report["problems"][0]["remedies"][0]["command"], "kv admin address 3 HOST:PORT");
 
     let refused_stores = vec![StoreRefusal { node: NodeId(2), known: StoreId(1), found: StoreId(2) }];
-    let report = told_when_ready(&Status { refused_stores, ..leader() });
+    let report = ready_report(&Status { refused_stores, ..leader() });
     assert_eq!(report["problems"][0]["remedies"][0]["command"], "node.remove(2)");
     let slow = Status { applied: Index(leader().commit.0 - 20_000), ..leader() };
-    assert!(told_when_ready(&slow)["problems"][0]["text"].as_str().unwrap().contains("20000 entries behind"));
+    assert!(ready_report(&slow)["problems"][0]["text"].as_str().unwrap().contains("20000 entries behind"));
 }
 
 #[test]
-fn a_node_that_does_not_serve_says_why_once() {
+fn unavailable_node_reports_reason_once() {
     let reason = without_leader().why_no_leader().unwrap();
-    let report = told(&without_leader(), Err(reason), &StatusPageConfig::default());
+    let report = to_json(&without_leader(), Err(reason), &StatusPageConfig::default());
     assert_eq!((&report["state"], &report["failures_tolerated"]), (&json!("unavailable"), &Value::Null));
     let problems = report["problems"].as_array().unwrap();
     assert!(problems[0]["text"].as_str().unwrap().starts_with("A majority of the voters must run"));
     assert!(problems.iter().all(|problem| problem["remedies"] == json!([])), "nobody can be removed now");
 
-    let report = told(&stopped(), Err("the node has stopped".to_owned()), &StatusPageConfig::default());
+    let report = to_json(&stopped(), Err("the node has stopped".to_owned()), &StatusPageConfig::default());
     assert_eq!(report["state"], "stopped");
     assert_eq!(report["problems"].as_array().unwrap().len(), 1);
 }
 
 #[test]
-fn voters_that_are_replaced_need_a_majority_too() {
+fn failures_tolerated_in_joint_consensus_counts_both_majorities() {
     let membership = Membership::new([1, 2, 3].map(NodeId), [1, 4, 5].map(NodeId), []).unwrap();
     let connections = [2, 3, 4].map(|peer| connection(peer, ConnectionState::Open, None)).to_vec();
     let joint = Status { membership, connections, ..leader() };
-    assert_eq!(told_when_ready(&joint)["failures_tolerated"], 0);
+    assert_eq!(ready_report(&joint)["failures_tolerated"], 0);
     let members = Membership::of_voters([NodeId(1)]).unwrap();
     let alone = Status { membership: members, connections: Vec::new(), ..leader() };
-    assert_eq!(told_when_ready(&alone)["failures_tolerated"], 0);
+    assert_eq!(ready_report(&alone)["failures_tolerated"], 0);
 }
 
 #[test]
-fn an_engine_without_leaders_has_none() {
+fn leaderless_engine_reports_no_leader() {
     let status = Status { role: Role::Peer, peers: Vec::new(), ..leader() };
-    let report = told_when_ready(&status);
+    let report = ready_report(&status);
     assert_eq!((&report["leader"], &report["members"][1]["role"]), (&Value::Null, &json!("peer")));
 }

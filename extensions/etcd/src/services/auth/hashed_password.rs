@@ -16,8 +16,8 @@ use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use crate::accounts::Hidden;
+use crate::grpc::status::MESSAGE_BYTES_MAX;
 use crate::member::Member;
-use crate::status::MESSAGE_BYTES_MAX;
 use crate::wire::auth_server::Auth;
 use crate::wire::{
     AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
@@ -97,7 +97,7 @@ fn with_hash<M>(message: M, hashed_password: String) -> Request<M> {
 }
 
 /// Handles a unary call with a request of type `M`.
-pub(crate) async fn answer<M>(member: Member, call: hyper::Request<Incoming>) -> hyper::Response<Body>
+pub(crate) async fn handle<M>(member: Member, call: hyper::Request<Incoming>) -> hyper::Response<Body>
 where
     M: Message + Default + 'static,
     Member: UnaryService<M, Response: Message + 'static>,

@@ -11,10 +11,9 @@ use quorate::ReadLevel;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::accounts::{Access, AccountChange, AccountRefusal, Accounts, Caller, Hidden};
-use crate::kv::unexpected;
+use crate::grpc::status::{AUTH_FAILED, from_account_refusal, unexpected_result};
 use crate::member::Member;
-use crate::state::Command;
-use crate::status::{AUTH_FAILED, of_account};
+use crate::state::{Command, State};
 use crate::wire::auth_server::Auth;
 use crate::wire::permission::Type;
 use crate::wire::{
@@ -35,8 +34,8 @@ use token::{Claims, Token};
 
 /// Proposes an account change, and returns a response that has only a header.
 macro_rules! changed {
-    ($answer:ident, $member:expr, $change:expr) => {
-        Ok(Response::new($answer { header: $member.change_accounts($change).await? }))
+    ($response:ident, $member:expr, $change:expr) => {
+        Ok(Response::new($response { header: $member.change_accounts($change).await? }))
     };
 }
 
@@ -61,7 +60,7 @@ impl Auth for Member {
         &self,
         _: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
-        let (accounts, header) = self.accounts_now().await?;
+        let (accounts, header) = self.read_accounts().await?;
         let (enabled, auth_revision) = (accounts.is_enabled(), accounts.revision());
         Ok(Response::new(AuthStatusResponse { header, enabled, auth_revision }))
     }
@@ -90,18 +89,18 @@ impl Auth for Member {
         &self,
         request: Request<AuthUserGetRequest>,
     ) -> Result<Response<AuthUserGetResponse>, Status> {
-        let (accounts, header) = self.accounts_now().await?;
+        let (accounts, header) = self.read_accounts().await?;
         let name = request.into_inner().name;
-        let shown = accounts.check_user_shown(self.caller(), &name).and_then(|()| accounts.roles_of(&name));
-        Ok(Response::new(AuthUserGetResponse { header, roles: shown.map_err(of_account)? }))
+        let permitted = accounts.check_user_get(self.caller(), &name).and_then(|()| accounts.roles_of(&name));
+        Ok(Response::new(AuthUserGetResponse { header, roles: permitted.map_err(from_account_refusal)? }))
     }
 
     async fn user_list(
         &self,
         _: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
-        let (accounts, header) = self.accounts_now().await?;
-        accounts.check_root(self.caller()).map_err(of_account)?;
+        let (accounts, header) = self.read_accounts().await?;
+        accounts.check_root(self.caller()).map_err(from_account_refusal)?;
         Ok(Response::new(AuthUserListResponse { header, users: accounts.users() }))
     }
 
@@ -151,10 +150,11 @@ impl Auth for Member {
         &self,
         request: Request<AuthRoleGetRequest>,
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
-        let (accounts, header) = self.accounts_now().await?;
+        let (accounts, header) = self.read_accounts().await?;
         let role = request.into_inner().role;
-        let shown = accounts.check_role_shown(self.caller(), &role);
-        let permissions = shown.and_then(|()| accounts.permissions(&role)).map_err(of_account)?;
+        let permitted = accounts.check_role_get(self.caller(), &role);
+        let permissions =
+            permitted.and_then(|()| accounts.permissions(&role)).map_err(from_account_refusal)?;
         let permission = |(key, range_end, access)| {
             let perm_type = match access {
                 Access::Read => Type::Read,
@@ -173,8 +173,8 @@ impl Auth for Member {
         &self,
         _: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
-        let (accounts, header) = self.accounts_now().await?;
-        accounts.check_root(self.caller()).map_err(of_account)?;
+        let (accounts, header) = self.read_accounts().await?;
+        accounts.check_root(self.caller()).map_err(from_account_refusal)?;
         Ok(Response::new(AuthRoleListResponse { header, roles: accounts.roles() }))
     }
 
@@ -213,24 +213,24 @@ impl Auth for Member {
 
 impl Member {
     async fn change_accounts(&self, change: AccountChange) -> Result<Option<ResponseHeader>, Status> {
-        self.require_known()?;
+        self.require_authenticated()?;
         match self.execute(Command::Account(self.caller().clone(), change)).await? {
             Done::Revision(revision) => Ok(self.header(revision)),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_result(&other)),
         }
     }
 
     /// Reads the accounts linearizably, and returns them with a response header.
-    async fn accounts_now(&self) -> Result<(Arc<Accounts>, Option<ResponseHeader>), Status> {
-        let look = |state: &crate::State| (state.accounts.clone(), state.store.contents().revision());
-        let (accounts, revision) = self.read(ReadLevel::Linearizable, look).await?;
+    async fn read_accounts(&self) -> Result<(Arc<Accounts>, Option<ResponseHeader>), Status> {
+        let read = |state: &State| (state.accounts.clone(), state.store.contents().revision());
+        let (accounts, revision) = self.read(ReadLevel::Linearizable, read).await?;
         Ok((accounts, self.header(revision)))
     }
 
     /// Returns the hash to store for a new password, if the caller may set passwords. The permission is checked again when the change is
     /// applied. As in etcd, a plain password takes precedence over a hashed password.
     async fn hash(&self, password: String, hashed: Option<HashedPassword>) -> Result<Hidden<String>, Status> {
-        self.accounts_now().await?.0.check_root(self.caller()).map_err(of_account)?;
+        self.read_accounts().await?.0.check_root(self.caller()).map_err(from_account_refusal)?;
         match hashed {
             _ if !password.is_empty() => self.passwords().hash(password).await,
             Some(hashed) => hashed.decode(),
@@ -249,8 +249,8 @@ impl Member {
             return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
         }
         let (hash, since) = accounts.password(&name).map(|(hash, since)| (hash.clone(), since)).unzip();
-        let fits = self.passwords().fits(password, hash).await?;
-        let Some(since) = since.filter(|_| fits) else {
+        let is_valid = self.passwords().verify(password, hash).await?;
+        let Some(since) = since.filter(|_| is_valid) else {
             tracing::info!("a login as {name:?} failed");
             return Err(Status::invalid_argument(AUTH_FAILED));
         };
@@ -261,7 +261,7 @@ impl Member {
         // If authentication was disabled and enabled again meanwhile, the key differs. The token is then rejected, and the client logs in again.
         claims
             .sign(self.node().cluster().as_str(), &accounts)
-            .ok_or_else(|| of_account(AccountRefusal::InvalidToken))
+            .ok_or_else(|| from_account_refusal(AccountRefusal::InvalidToken))
     }
 
     /// Returns the caller that a request's token identifies or, without a token, the user named in the client certificate.

@@ -11,16 +11,17 @@ use sha2::Sha256;
 use crate::accounts::{Accounts, Caller};
 
 /// Length of a token's HMAC-SHA256 signature.
-const PROOF_BYTES: usize = 32;
+const SIGNATURE_BYTES: usize = 32;
 
 /// A parsed token: its claims, its signature, and the encoded claims that the signature covers.
 #[derive(Debug)]
 pub(crate) struct Token {
     claims: Claims,
-    proof: Bytes,
+    signature: Bytes,
     signed: Bytes,
 }
 
+/// The signed content of a token.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Claims {
     pub(crate) user: String,
@@ -37,9 +38,9 @@ impl Claims {
     pub(crate) fn sign(&self, cluster: &str, accounts: &Accounts) -> Option<String> {
         let mut claims = BytesMut::new();
         self.encode(&mut claims).ok()?;
-        let proof = proof(cluster, accounts.key()?, &claims).finalize().into_bytes();
-        let mut text = String::with_capacity(2 * (PROOF_BYTES + claims.len()));
-        for byte in proof.iter().chain(&claims) {
+        let signature = signature(cluster, accounts.key()?, &claims).finalize().into_bytes();
+        let mut text = String::with_capacity(2 * (SIGNATURE_BYTES + claims.len()));
+        for byte in signature.iter().chain(&claims) {
             let _ = write!(text, "{byte:02x}");
         }
         Some(text)
@@ -52,11 +53,11 @@ impl Token {
         let digit = |digit: u8| char::from(digit).to_digit(16);
         let byte = |pair: &[u8]| u8::try_from(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?).ok();
         let mut signed = text.chunks(2).map(byte).collect::<Option<Vec<u8>>>().map(Bytes::from)?;
-        if signed.len() < PROOF_BYTES {
+        if signed.len() < SIGNATURE_BYTES {
             return None;
         }
-        let proof = signed.split_to(PROOF_BYTES);
-        Some(Self { claims: Claims::decode(signed.clone()).ok()?, proof, signed })
+        let signature = signed.split_to(SIGNATURE_BYTES);
+        Some(Self { claims: Claims::decode(signed.clone()).ok()?, signature, signed })
     }
 
     pub(crate) const fn revision(&self) -> u64 {
@@ -66,8 +67,8 @@ impl Token {
     /// Verifies the signature and the expiry, and returns the caller. Each request later checks that the user and its password are unchanged.
     pub(crate) fn caller(self, cluster: &str, accounts: &Accounts, now: LogTime) -> Caller {
         let Some(key) = accounts.key() else { return Caller::Nobody };
-        let is_ours = proof(cluster, key, &self.signed).verify_slice(&self.proof).is_ok();
-        if !is_ours || now.0 > self.claims.ends_ms {
+        let is_authentic = signature(cluster, key, &self.signed).verify_slice(&self.signature).is_ok();
+        if !is_authentic || now.0 > self.claims.ends_ms {
             return Caller::Stranger;
         }
         Caller::Password { user: self.claims.user, since: self.claims.since }
@@ -75,12 +76,12 @@ impl Token {
 }
 
 /// Computes the HMAC of `claims`. It covers the cluster name, so a cluster with another name rejects the token even if it has the same key.
-fn proof(cluster: &str, key: &[u8; 32], claims: &[u8]) -> Hmac<Sha256> {
-    let mut proof = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
-    proof.update(&(cluster.len() as u64).to_le_bytes());
-    proof.update(cluster.as_bytes());
-    proof.update(claims);
-    proof
+fn signature(cluster: &str, key: &[u8; 32], claims: &[u8]) -> Hmac<Sha256> {
+    let mut signature = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    signature.update(&(cluster.len() as u64).to_le_bytes());
+    signature.update(cluster.as_bytes());
+    signature.update(claims);
+    signature
 }
 
 #[cfg(test)]
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_can_write_a_token_and_it_ends() {
+    fn token_forged_or_expired_is_rejected() {
         let claims = Claims { user: "a".to_owned(), since: 7, revision: 9, ends_ms: 100 };
         let token = claims.sign("c", &accounts(1)).unwrap();
         let caller = |token: &str, cluster, accounts, now| {
@@ -110,10 +111,10 @@ mod tests {
         };
         let known = Some(Caller::Password { user: "a".to_owned(), since: 7 });
         assert_eq!(caller(&token, "c", accounts(1), 100), known);
-        assert_eq!(caller(&token, "c", accounts(1), 101), Some(Caller::Stranger), "it has ended");
+        assert_eq!(caller(&token, "c", accounts(1), 101), Some(Caller::Stranger), "expired");
         assert_eq!(caller(&token, "d", accounts(1), 0), Some(Caller::Stranger), "another cluster's");
         assert_eq!(caller(&token, "c", accounts(2), 0), Some(Caller::Stranger), "another key");
-        assert_eq!(caller(&token, "c", Accounts::default(), 0), Some(Caller::Nobody), "nobody needs one");
+        assert_eq!(caller(&token, "c", Accounts::default(), 0), Some(Caller::Nobody), "auth is disabled");
         for at in 0..token.len() {
             let mut forged = token.clone().into_bytes();
             forged[at] = if forged[at] == b'1' { b'2' } else { b'1' };
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn parse_malformed_token_fails() {
         for text in ["", "1", "zz", "+1", "ä", &"0".repeat(63), &"0".repeat(64), &"f".repeat(90)] {
             assert!(Token::parse(text.as_bytes()).is_none(), "{text}");
         }

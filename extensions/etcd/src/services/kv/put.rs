@@ -9,26 +9,26 @@ use hyper::{Request, Response};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::kv::{answer, question};
+use crate::grpc::framing;
+use crate::grpc::status::check_size;
 use crate::member::Member;
-use crate::pieces;
-use crate::status::check_size;
+use crate::services::kv::{request, response};
 use crate::wire::{PutRequest, PutResponse};
 
 /// Handles a `Put` call.
-pub(crate) async fn answer(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
-    let mut messages = pieces::requests(call);
-    let request = pieces::first(&mut messages).await?;
+pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
+    let mut messages = framing::requests(call);
+    let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
     let (done, _) = join(put(member, request), messages.trailers()).await;
     let mut message = Vec::new();
-    pieces::begin(&done?, 0, &mut message)?;
-    let frames = [Ok(Frame::data(Bytes::from(message))), pieces::end(&Status::ok(""))];
-    Ok(pieces::response(Body::new(StreamBody::new(futures::stream::iter(frames)))))
+    framing::begin_message(&done?, 0, &mut message)?;
+    let frames = [Ok(Frame::data(Bytes::from(message))), framing::trailers(&Status::ok(""))];
+    Ok(framing::response(Body::new(StreamBody::new(futures::stream::iter(frames)))))
 }
 
 async fn put(member: &Member, request: PutRequest) -> Result<PutResponse, Status> {
     check_size(&request)?;
-    let done = member.change(Transaction::new().then(question::put(request)?)).await?;
-    Ok(answer::put(done.answers.into_iter().next(), member.header(done.revision)))
+    let done = member.transact(Transaction::new().then(request::put(request)?)).await?;
+    Ok(response::put(done.answers.into_iter().next(), member.header(done.revision)))
 }

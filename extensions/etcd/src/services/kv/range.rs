@@ -16,11 +16,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::kv::shown::Shown;
-use crate::kv::{QUICK_KEYS_MAX, key_range, question};
-use crate::member::{LOCAL, Member, signed};
-use crate::pieces::{self, PIECE_BYTES};
-use crate::status::{of_account, of_refusal, too_many_requests};
+use crate::grpc::framing::{self, CHUNK_BYTES};
+use crate::grpc::key_value::KeyValueEncoder;
+use crate::grpc::status::{from_account_refusal, from_store_refusal, too_many_requests};
+use crate::grpc::to_i64;
+use crate::member::{LOCAL, Member};
+use crate::services::kv::{INLINE_KEYS_MAX, key_range, request};
 use crate::wire::range_request::SortTarget;
 use crate::wire::{RangeRequest, RangeResponse};
 
@@ -28,16 +29,16 @@ use crate::wire::{RangeRequest, RangeResponse};
 const KVS: u32 = 2;
 
 /// Handles a `Range` call.
-pub(crate) async fn answer(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
-    let mut messages = pieces::requests(call);
-    let request = pieces::first(&mut messages).await?;
+pub(crate) async fn handle(member: &Member, call: Request<Incoming>) -> Result<Response<Body>, Status> {
+    let mut messages = framing::requests(call);
+    let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
     messages.trailers().await?;
-    Ok(pieces::response(Body::new(find(member, request).await?)))
+    Ok(framing::response(Body::new(execute(member, request).await?)))
 }
 
-async fn find(member: &Member, request: RangeRequest) -> Result<List, Status> {
-    let query = question::query(&request)?;
+async fn execute(member: &Member, request: RangeRequest) -> Result<RangeBody, Status> {
+    let query = request::query(&request)?;
     let level = if request.serializable { LOCAL } else { ReadLevel::Linearizable };
     let has_values = !request.keys_only;
     let is_single = request.range_end.is_empty();
@@ -45,94 +46,95 @@ async fn find(member: &Member, request: RangeRequest) -> Result<List, Status> {
     if is_single {
         // Look the key up without cloning the contents: while a clone exists, each write copies the tree nodes that it changes.
         let caller = member.caller().clone();
-        let look = member.read(level, move |state| {
-            state.accounts.check_read(&caller, &range).map_err(of_account)?;
-            state.store.contents().select(&query, u64::MAX).map_err(|refusal| of_refusal(&refusal))
+        let read = member.read(level, move |state| {
+            state.accounts.check_read(&caller, &range).map_err(from_account_refusal)?;
+            state.store.contents().select(&query, u64::MAX).map_err(|refusal| from_store_refusal(&refusal))
         });
-        return List::new(member, look.await??.unwrap_or_default(), has_values);
+        return RangeBody::new(member, read.await??.unwrap_or_default(), has_values);
     }
-    let contents = member.readable(&range, level).await?;
+    let contents = member.authorized_contents(&range, level).await?;
     // Comparing even a few values may take long.
-    let keys_max = if request.sort_target == i32::from(SortTarget::Value) { 1 } else { QUICK_KEYS_MAX };
-    if let Some(found) = contents.select(&query, keys_max).map_err(|refusal| of_refusal(&refusal))? {
-        return List::new(member, found, has_values);
+    let keys_max = if request.sort_target == i32::from(SortTarget::Value) { 1 } else { INLINE_KEYS_MAX };
+    if let Some(found) = contents.select(&query, keys_max).map_err(|refusal| from_store_refusal(&refusal))? {
+        return RangeBody::new(member, found, has_values);
     }
-    let asked = member.clone();
-    let search = member.searches().run(move || {
-        let found = contents.select(&query, u64::MAX).map_err(|refusal| of_refusal(&refusal))?;
-        List::new(&asked, found.unwrap_or_default(), has_values)
+    let owner = member.clone();
+    let search = member.scan_pool().run(move || {
+        let found = contents.select(&query, u64::MAX).map_err(|refusal| from_store_refusal(&refusal))?;
+        RangeBody::new(&owner, found.unwrap_or_default(), has_values)
     });
     search.await?
 }
 
 /// The HTTP body of a `Range` response. It shares the key-value pairs with the store.
-struct List {
+struct RangeBody {
     /// The gRPC prefix and all fields except `kvs`, until they are sent.
-    beginning: Vec<u8>,
+    head: Vec<u8>,
     pairs: vec::IntoIter<Arc<KeyValue>>,
     has_values: bool,
     has_ended: bool,
     /// The share of the member's budget for unsent keys. Only large responses hold a permit.
-    room: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
 }
 
-impl List {
+impl RangeBody {
     fn new(member: &Member, found: Selection, has_values: bool) -> Result<Self, Status> {
         let Selection { revision, mut pairs, has_more, count } = found;
         let header = member.header(revision);
-        let fields = RangeResponse { header, kvs: Vec::new(), more: has_more, count: signed(count) };
-        let pairs_bytes = pairs.iter().map(|pair| Shown::of(pair, has_values).bytes(KVS) as u64).sum();
-        let mut beginning = Vec::new();
-        pieces::begin(&fields, pairs_bytes, &mut beginning)?;
+        let fields = RangeResponse { header, kvs: Vec::new(), more: has_more, count: to_i64(count) };
+        let pairs_bytes =
+            pairs.iter().map(|pair| KeyValueEncoder::new(pair, has_values).bytes(KVS) as u64).sum();
+        let mut head = Vec::new();
+        framing::begin_message(&fields, pairs_bytes, &mut head)?;
         // A sorted query has collected more pairs than its limit.
         if has_more {
             pairs.shrink_to_fit();
         }
-        let is_long = pairs.len() as u64 > QUICK_KEYS_MAX;
-        let room = is_long.then(|| member.room_to_list(pairs.len()).ok_or_else(too_many_requests));
-        let (room, pairs) = (room.transpose()?, pairs.into_iter());
-        Ok(Self { beginning, pairs, has_values, has_ended: false, room })
+        let is_long = pairs.len() as u64 > INLINE_KEYS_MAX;
+        let permit = is_long.then(|| member.reserve_unsent_keys(pairs.len()).ok_or_else(too_many_requests));
+        let (permit, pairs) = (permit.transpose()?, pairs.into_iter());
+        Ok(Self { head, pairs, has_values, has_ended: false, permit })
     }
 
     /// Encodes the next chunk. Returns an empty chunk once everything is sent.
-    fn next_piece(&mut self) -> Vec<u8> {
-        let mut piece = mem::take(&mut self.beginning);
-        if piece.is_empty() && self.pairs.len() > 0 {
-            piece.reserve(2 * PIECE_BYTES);
+    fn next_chunk(&mut self) -> Vec<u8> {
+        let mut chunk = mem::take(&mut self.head);
+        if chunk.is_empty() && self.pairs.len() > 0 {
+            chunk.reserve(2 * CHUNK_BYTES);
         }
-        while piece.len() < PIECE_BYTES
+        while chunk.len() < CHUNK_BYTES
             && let Some(pair) = self.pairs.next()
         {
-            Shown::of(&pair, self.has_values).encode(KVS, &mut piece);
+            KeyValueEncoder::new(&pair, self.has_values).encode(KVS, &mut chunk);
         }
-        piece
+        chunk
     }
 }
 
-impl hyper::body::Body for List {
+impl hyper::body::Body for RangeBody {
     type Data = Bytes;
     type Error = Status;
 
     fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        let piece = this.next_piece();
-        Poll::Ready(if piece.is_empty() {
-            (!mem::replace(&mut this.has_ended, true)).then(|| pieces::end(&Status::ok("")))
+        let chunk = this.next_chunk();
+        Poll::Ready(if chunk.is_empty() {
+            (!mem::replace(&mut this.has_ended, true)).then(|| framing::trailers(&Status::ok("")))
         } else {
-            Some(Ok(Frame::data(piece.into())))
+            Some(Ok(Frame::data(chunk.into())))
         })
     }
 }
 
-impl Drop for List {
+impl Drop for RangeBody {
     /// If the client disconnected during a large response, frees the remaining pairs on a blocking thread, because that touches every pair.
     fn drop(&mut self) {
-        if let Some(room) = self.room.take()
+        if let Some(permit) = self.permit.take()
             && self.pairs.len() > 0
             && let Ok(runtime) = Handle::try_current()
         {
             let pairs = mem::take(&mut self.pairs);
-            runtime.spawn_blocking(move || drop((pairs, room)));
+            runtime.spawn_blocking(move || drop((pairs, permit)));
         }
     }
 }

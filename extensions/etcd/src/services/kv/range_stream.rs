@@ -4,14 +4,15 @@ use coordination::{Contents, Detail};
 use futures::{Stream, stream};
 use tonic::Status;
 
-use crate::kv::{answer, question};
-use crate::member::{Member, signed};
-use crate::status::of_refusal;
+use crate::grpc::status::from_store_refusal;
+use crate::grpc::to_i64;
+use crate::member::Member;
+use crate::services::kv::{request, response};
 use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::{RangeRequest, RangeResponse, RangeStreamResponse};
 
 /// Size of keys and values after which a page ends.
-const PART_BYTES: usize = 512 << 10;
+const PAGE_BYTES: usize = 512 << 10;
 
 /// Rejects the requests that etcd does not stream either. Clients then fall back to `Range`.
 pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
@@ -28,7 +29,7 @@ pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
 }
 
 /// The unsent rest of a range. All pages are read from the same `contents`, regardless of later writes.
-pub(super) struct Pages {
+pub(super) struct RangeStream {
     member: Member,
     contents: Contents,
     /// The request, with `key` and `limit` advanced to the next page.
@@ -36,7 +37,7 @@ pub(super) struct Pages {
     sent: u64,
 }
 
-impl Pages {
+impl RangeStream {
     pub(super) fn send(
         member: Member,
         contents: Contents,
@@ -52,35 +53,35 @@ impl Pages {
     }
 
     async fn next(mut self) -> Result<(RangeStreamResponse, Option<Self>), Status> {
-        let query = question::query(&self.request)?;
+        let query = request::query(&self.request)?;
         let (found, has_more) = if self.request.count_only {
             (Vec::new(), false)
         } else {
             let contents = self.contents.clone();
-            let page = self.member.searches().run(move || contents.page(&query, PART_BYTES)).await?;
-            page.map_err(|refusal| of_refusal(&refusal))?
+            let page = self.member.scan_pool().run(move || contents.page(&query, PAGE_BYTES)).await?;
+            page.map_err(|refusal| from_store_refusal(&refusal))?
         };
         self.sent += found.len() as u64;
         let limit = self.request.limit;
-        self.request.limit = limit.saturating_sub(signed(found.len() as u64));
+        self.request.limit = limit.saturating_sub(to_i64(found.len() as u64));
         if let Some(last) = found.last() {
             self.request.key = [&last.key[..], b"\0"].concat().into();
         }
-        let kvs = found.into_iter().map(answer::pair).collect();
-        let answer = RangeResponse { kvs, ..RangeResponse::default() };
+        let kvs = found.into_iter().map(response::to_wire_pair).collect();
+        let response = RangeResponse { kvs, ..RangeResponse::default() };
         if has_more && (limit <= 0 || self.request.limit > 0) {
-            return Ok((RangeStreamResponse { range_response: Some(answer) }, Some(self)));
+            return Ok((RangeStreamResponse { range_response: Some(response) }, Some(self)));
         }
         let header = self.member.header(self.contents.revision());
         let count =
-            signed(self.sent + if has_more || self.request.count_only { self.count().await? } else { 0 });
-        let answer = RangeResponse { header, more: has_more, count, ..answer };
-        Ok((RangeStreamResponse { range_response: Some(answer) }, None))
+            to_i64(self.sent + if has_more || self.request.count_only { self.count().await? } else { 0 });
+        let response = RangeResponse { header, more: has_more, count, ..response };
+        Ok((RangeStreamResponse { range_response: Some(response) }, None))
     }
 
     /// Counts the remaining keys.
     async fn count(self) -> Result<u64, Status> {
-        let query = question::query(&self.request)?.detail(Detail::Count);
+        let query = request::query(&self.request)?.detail(Detail::Count);
         Ok(self.member.search(self.contents, query).await?.count)
     }
 }

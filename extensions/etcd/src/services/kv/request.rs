@@ -8,8 +8,8 @@ use coordination::{
 use quorate::ReadLevel;
 use tonic::Status;
 
+use crate::grpc::status::{INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, VALUE_PROVIDED};
 use crate::member::LOCAL;
-use crate::status::{INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, VALUE_PROVIDED};
 use crate::wire::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::wire::range_request::{SortOrder, SortTarget};
 use crate::wire::request_op::Request;

@@ -2,19 +2,19 @@
 
 use coordination::{KeyValue, OperationAnswer, RangeAnswer, Revision, TransactionAnswer};
 
-use crate::member::signed;
+use crate::grpc::to_i64;
 use crate::wire::response_op::Response;
 use crate::wire::{
     self, DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,
 };
 
 /// Converts a key-value pair into its protobuf message, without copying the value.
-pub(crate) fn pair(pair: KeyValue) -> wire::KeyValue {
+pub(crate) fn to_wire_pair(pair: KeyValue) -> wire::KeyValue {
     wire::KeyValue {
         key: pair.key,
-        create_revision: signed(pair.create_revision.0),
-        mod_revision: signed(pair.mod_revision.0),
-        version: signed(pair.version),
+        create_revision: to_i64(pair.create_revision.0),
+        mod_revision: to_i64(pair.mod_revision.0),
+        version: to_i64(pair.version),
         value: pair.value,
         lease: pair.lease.map_or(0, |lease| lease.0),
     }
@@ -23,35 +23,35 @@ pub(crate) fn pair(pair: KeyValue) -> wire::KeyValue {
 fn range(found: RangeAnswer, header: Option<ResponseHeader>) -> RangeResponse {
     RangeResponse {
         header,
-        kvs: found.pairs.into_iter().map(pair).collect(),
+        kvs: found.pairs.into_iter().map(to_wire_pair).collect(),
         more: found.has_more,
-        count: signed(found.count),
+        count: to_i64(found.count),
     }
 }
 
-pub(super) fn put(answer: Option<OperationAnswer>, header: Option<ResponseHeader>) -> PutResponse {
-    let previous = if let Some(OperationAnswer::Put(previous)) = answer { previous } else { None };
-    PutResponse { header, prev_kv: previous.map(pair) }
+pub(super) fn put(result: Option<OperationAnswer>, header: Option<ResponseHeader>) -> PutResponse {
+    let previous = if let Some(OperationAnswer::Put(previous)) = result { previous } else { None };
+    PutResponse { header, prev_kv: previous.map(to_wire_pair) }
 }
 
-pub(super) fn delete(answer: Option<OperationAnswer>, header: Option<ResponseHeader>) -> DeleteRangeResponse {
-    let Some(OperationAnswer::Delete { count, previous }) = answer else {
+pub(super) fn delete(result: Option<OperationAnswer>, header: Option<ResponseHeader>) -> DeleteRangeResponse {
+    let Some(OperationAnswer::Delete { count, previous }) = result else {
         return DeleteRangeResponse { header, ..DeleteRangeResponse::default() };
     };
-    let prev_kvs = previous.into_iter().map(pair).collect();
-    DeleteRangeResponse { header, deleted: signed(count), prev_kvs }
+    let prev_kvs = previous.into_iter().map(to_wire_pair).collect();
+    DeleteRangeResponse { header, deleted: to_i64(count), prev_kvs }
 }
 
 pub(super) fn transaction(done: TransactionAnswer, header: Option<ResponseHeader>) -> TxnResponse {
     let TransactionAnswer { revision, succeeded, answers } = done;
     let changes = answers.iter().any(is_change);
     let at = if changes { revision.prev() } else { revision };
-    let mut answers = Answers { left: answers.into_iter(), at, last: revision };
-    TxnResponse { header, succeeded, responses: answers.take(usize::MAX) }
+    let mut builder = ResponseBuilder { results: answers.into_iter(), at, last: revision };
+    TxnResponse { header, succeeded, responses: builder.take(usize::MAX) }
 }
 
-fn is_change(answer: &OperationAnswer) -> bool {
-    match answer {
+fn is_change(result: &OperationAnswer) -> bool {
+    match result {
         OperationAnswer::Put(_) => true,
         OperationAnswer::Delete { count, .. } => *count > 0,
         _ => false,
@@ -59,29 +59,29 @@ fn is_change(answer: &OperationAnswer) -> bool {
 }
 
 /// Converts the flat list of a transaction's results into nested responses, each with the revision that its operation saw.
-struct Answers {
-    left: std::vec::IntoIter<OperationAnswer>,
+struct ResponseBuilder {
+    results: std::vec::IntoIter<OperationAnswer>,
     at: Revision,
     /// The revision of the transaction's own writes.
     last: Revision,
 }
 
-impl Answers {
+impl ResponseBuilder {
     /// Converts the next `count` results, which belong to 1 transaction. A nested transaction's result is followed by those of its operations.
     fn take(&mut self, count: usize) -> Vec<ResponseOp> {
         let mut responses = Vec::new();
-        let end = self.left.len().saturating_sub(count);
-        while self.left.len() > end
-            && let Some(answer) = self.left.next()
+        let end = self.results.len().saturating_sub(count);
+        while self.results.len() > end
+            && let Some(result) = self.results.next()
         {
-            if is_change(&answer) {
+            if is_change(&result) {
                 self.at = self.last;
             }
-            let header = Some(ResponseHeader { revision: signed(self.at.0), ..ResponseHeader::default() });
-            let response = match answer {
+            let header = Some(ResponseHeader { revision: to_i64(self.at.0), ..ResponseHeader::default() });
+            let response = match result {
                 OperationAnswer::Range(found) => Response::ResponseRange(range(found, header)),
-                OperationAnswer::Put(_) => Response::ResponsePut(put(Some(answer), header)),
-                OperationAnswer::Delete { .. } => Response::ResponseDeleteRange(delete(Some(answer), header)),
+                OperationAnswer::Put(_) => Response::ResponsePut(put(Some(result), header)),
+                OperationAnswer::Delete { .. } => Response::ResponseDeleteRange(delete(Some(result), header)),
                 OperationAnswer::Transaction { succeeded, answers } => Response::ResponseTxn(TxnResponse {
                     header: Some(ResponseHeader::default()),
                     succeeded,

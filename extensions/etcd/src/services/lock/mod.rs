@@ -1,5 +1,7 @@
 //! etcd's Lock and Election services.
 
+mod queue;
+
 use std::pin::Pin;
 
 use bytes::Bytes;
@@ -8,9 +10,10 @@ use futures::{Stream, stream};
 use quorate::ReadLevel;
 use tonic::{Code, Request, Response, Status, async_trait};
 
-use crate::kv::pair;
-use crate::member::{LOCAL, Member, signed};
-use crate::queue::created_at;
+use crate::grpc::to_i64;
+use crate::member::{LOCAL, Member};
+use crate::services::kv::to_wire_pair;
+use crate::services::lock::queue::created_at;
 use crate::wire::v3electionpb::election_server::Election;
 use crate::wire::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -24,22 +27,25 @@ impl Lock for Member {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let LockRequest { name, lease } = request.into_inner();
         let holder = self.contend(&name, lease, Bytes::new()).await.map_err(without_code)?;
-        Ok(fenced(LockResponse { header: self.header(holder.revision), key: holder.key }, holder.created))
+        Ok(with_fencing_token(
+            LockResponse { header: self.header(holder.revision), key: holder.key },
+            holder.created,
+        ))
     }
 
     /// Releases a lock. Succeeds even if the lock is no longer held.
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let delete = Transaction::new().then(Delete::new(request.into_inner().key));
-        let deleted = self.change(delete).await.map_err(without_code)?;
+        let deleted = self.transact(delete).await.map_err(without_code)?;
         Ok(Response::new(UnlockResponse { header: self.header(deleted.revision) }))
     }
 }
 
 /// Adds the holder's fencing token to a response. The token is metadata, so clients can read it without changing etcd's messages.
-fn fenced<A>(answer: A, created: Revision) -> Response<A> {
-    let mut answer = Response::new(answer);
-    answer.metadata_mut().insert("fencing-token", created.0.into());
-    answer
+fn with_fencing_token<A>(response: A, created: Revision) -> Response<A> {
+    let mut response = Response::new(response);
+    response.metadata_mut().insert("fencing-token", created.0.into());
+    response
 }
 
 /// Replaces the status code by `Unknown`, as in etcd, where these services are clients of the other services and forward only the text.
@@ -68,9 +74,12 @@ impl Election for Member {
     ) -> Result<Response<CampaignResponse>, Status> {
         let CampaignRequest { name, lease, value } = request.into_inner();
         let holder = self.contend(&name, lease, value).await.map_err(without_code)?;
-        let (rev, lease) = (signed(holder.created.0), holder.lease.0);
+        let (rev, lease) = (to_i64(holder.created.0), holder.lease.0);
         let leader = Some(LeaderKey { name, key: holder.key, rev, lease });
-        Ok(fenced(CampaignResponse { header: self.header(holder.joined), leader }, holder.created))
+        Ok(with_fencing_token(
+            CampaignResponse { header: self.header(holder.joined), leader },
+            holder.created,
+        ))
     }
 
     async fn proclaim(
@@ -87,7 +96,7 @@ impl Election for Member {
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         let (leader, revision) = self.holder(&request.into_inner().name, ReadLevel::Linearizable).await?;
-        let kv = Some(pair(leader.ok_or_else(no_leader)?));
+        let kv = Some(to_wire_pair(leader.ok_or_else(no_leader)?));
         Ok(Response::new(LeaderResponse { header: self.header(revision), kv }))
     }
 
@@ -113,9 +122,11 @@ impl Election for Member {
                     after = Some(revision);
                     if let Some(leader) = leader.filter(|leader| last.as_ref() != Some(leader)) {
                         last = Some(leader.clone());
-                        let answer =
-                            LeaderResponse { header: member.header(revision), kv: Some(pair(leader)) };
-                        return Ok(Some((answer, (member, last, after))));
+                        let response = LeaderResponse {
+                            header: member.header(revision),
+                            kv: Some(to_wire_pair(leader)),
+                        };
+                        return Ok(Some((response, (member, last, after))));
                     }
                 }
             }
@@ -128,7 +139,7 @@ impl Election for Member {
         let leader = leader.ok_or_else(no_key)?;
         let still_leads = created_at(&leader.key, created(&leader));
         let resign = Transaction::new().when(still_leads).then(Delete::new(leader.key));
-        let resigned = self.change(resign).await.map_err(without_code)?;
+        let resigned = self.transact(resign).await.map_err(without_code)?;
         Ok(Response::new(ResignResponse { header: self.header(resigned.revision) }))
     }
 }

@@ -1,16 +1,14 @@
 //! The wait queues behind locks and elections. Each contender puts the key `NAME/LEASE`, and the oldest key holds the lock or leads.
 //! Client libraries that implement locks themselves use the same keys, so they interoperate with these services.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::pin::pin;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use coordination::{
     Command, Condition, Delete, Direction, Done, KeyRange, KeyValue, LeaseId, OperationAnswer, OrderBy,
-    Property, Put, RangeQuery, Relation, Revision, Transaction, TransactionAnswer,
+    Property, Put, RangeQuery, Relation, Revision, Transaction,
 };
 use quorate::Error;
 use tokio::runtime::Handle;
@@ -18,16 +16,17 @@ use tokio::time::sleep;
 use tonic::Status;
 
 use crate::accounts::Caller;
-use crate::kv::unexpected;
-use crate::member::{LOCAL, Member, signed};
-use crate::standing;
-use crate::status::stopped;
+use crate::grpc::status::{stopped, unexpected_result};
+use crate::grpc::to_i64;
+use crate::member::availability;
+use crate::member::contenders::Contender;
+use crate::member::{LOCAL, Member};
 
 /// TTL of the lease that is granted to a contender without a lease. The lease is not renewed.
 const LEASE_SECONDS: u64 = 60;
 
 /// Backoff before retrying the deletion of an abandoned key.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A contender that has acquired the lock or won the election.
 pub(crate) struct Holder {
@@ -40,30 +39,17 @@ pub(crate) struct Holder {
     pub(crate) revision: Revision,
 }
 
-/// The contenders with pending requests on this member, by queue key.
-pub(crate) type Contenders = Mutex<HashMap<Bytes, Contender>>;
-
-/// The pending requests for 1 queue key. There can be several, because a client may retry before its cancelled request has ended.
-#[derive(Default)]
-pub(crate) struct Contender {
-    requests: usize,
-    /// The revision at which a pending request created the key.
-    created: Revision,
-    /// The creation revision of the key that last reached the front of the queue.
-    served: Revision,
-}
-
 /// Guard for 1 pending request. If the last request for a key is dropped before it acquires the lock, the key that they created is deleted.
-struct Place {
+struct QueueGuard {
     member: Member,
     key: Bytes,
 }
 
-impl Place {
+impl QueueGuard {
     fn new(member: Member, key: Bytes) -> Self {
-        let place = Self { member, key };
-        place.update(|contender| contender.requests += 1);
-        place
+        let guard = Self { member, key };
+        guard.update(|contender| contender.requests += 1);
+        guard
     }
 
     fn update(&self, update: impl FnOnce(&mut Contender)) {
@@ -76,19 +62,19 @@ impl Place {
             .when(Condition::missing(self.key.clone()))
             .then(Put::new(self.key.clone(), value).lease(lease))
             .otherwise(RangeQuery::new(self.key.clone()));
-        let joined = self.member.change(join).await?;
-        let known = joined.answers.into_iter().find_map(|answer| match answer {
+        let joined = self.member.transact(join).await?;
+        let existing = joined.answers.into_iter().find_map(|result| match result {
             OperationAnswer::Range(found) => found.pairs.into_iter().next(),
             _ => None,
         });
-        if known.is_none() {
+        if existing.is_none() {
             self.update(|contender| contender.created = contender.created.max(joined.revision));
         }
-        Ok((joined.revision, known))
+        Ok((joined.revision, existing))
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueGuard {
     fn drop(&mut self) {
         let mut contenders = self.member.contenders();
         let Entry::Occupied(mut contender) = contenders.entry(self.key.clone()) else { return };
@@ -106,72 +92,67 @@ impl Drop for Place {
         // Proposed under the lock, so it is applied before the next request for this key.
         let left = member.node().propose(member.command(Command::Transaction(leave)));
         drop(contenders);
-        let again = async move {
+        let retry = async move {
             let has_failed = match left.await {
                 // Authentication was enabled in the meantime.
-                Ok(answer) => answer.is_err(),
+                Ok(result) => result.is_err(),
                 Err(error) => !matches!(error, Error::Stopped { .. }),
             };
             if has_failed {
-                sleep(AGAIN_AFTER).await;
+                sleep(RETRY_BACKOFF).await;
                 // Dropping the new guard proposes the deletion again. If there are new requests for the key, they take it over.
-                Place::new(member, key)
+                QueueGuard::new(member, key)
                     .update(|contender| contender.created = contender.created.max(created));
             }
         };
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(again);
+            runtime.spawn(retry);
         }
     }
 }
 
+/// Returns the range of all keys in the queue `name`.
 fn prefix(name: &[u8]) -> KeyRange {
     KeyRange::prefix([name, b"/"].concat())
 }
 
 impl Member {
-    pub(crate) async fn change(&self, transaction: Transaction) -> Result<TransactionAnswer, Status> {
-        match self.propose(Command::Transaction(transaction)).await? {
-            Done::Transaction(answer) => Ok(answer),
-            other => Err(unexpected(&other)),
-        }
-    }
-
     /// Joins the queue `name` and waits until this contender is first. A retry with the same lease keeps its position.
     pub(crate) async fn contend(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Holder, Status> {
         let lease = if lease == 0 { self.grant().await? } else { LeaseId(lease) };
         let key = Bytes::from([name, format!("/{lease}").as_bytes()].concat());
-        let place = Place::new(self.clone(), key.clone());
+        let guard = QueueGuard::new(self.clone(), key.clone());
         // Spawned, so that it survives a cancelled request and finds out whether there is a key to delete.
-        let joining = tokio::spawn(Place::new(self.clone(), key.clone()).join(lease, value.clone()));
-        let joined =
-            joining.await.map_err(|error| Status::internal(format!("joining ended early: {error}")))?;
-        let (joined, known) = joined?;
-        let created = known.as_ref().map_or(joined, |known| known.create_revision);
-        if known.is_some_and(|known| known.value != value) {
+        let joining = tokio::spawn(QueueGuard::new(self.clone(), key.clone()).join(lease, value.clone()));
+        let joined = joining
+            .await
+            .map_err(|error| Status::internal(format!("the task that joins the queue failed: {error}")))?;
+        let (joined, existing) = joined?;
+        let created = existing.as_ref().map_or(joined, |existing| existing.create_revision);
+        if existing.is_some_and(|existing| existing.value != value) {
             self.replace(&key, created, value, lease).await?;
         }
-        let revision = self.wait_for_turn(name, &key, created).await?;
-        place.update(|contender| contender.served = created);
+        let revision = self.wait_until_first(name, &key, created).await?;
+        guard.update(|contender| contender.served = created);
         Ok(Holder { key, created, lease, joined, revision })
     }
 
     async fn grant(&self) -> Result<LeaseId, Status> {
         match self.propose(Command::Grant { lease: None, ttl_seconds: LEASE_SECONDS }).await? {
             Done::Granted { lease, .. } => Ok(lease),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_result(&other)),
         }
     }
 
     /// Waits until no older key is in the queue, and returns the store's revision.
-    async fn wait_for_turn(&self, name: &[u8], key: &[u8], created: Revision) -> Result<Revision, Status> {
+    async fn wait_until_first(&self, name: &[u8], key: &[u8], created: Revision) -> Result<Revision, Status> {
         let ahead = RangeQuery::new(prefix(name))
             .created_within(Revision::ZERO, created.prev())
             .order(OrderBy::CreateRevision, Direction::Descending)
             .limit(1);
         loop {
             // This member has applied the key, and therefore all older keys.
-            let contents = self.readable(&prefix(name), LOCAL).await?;
+            let contents = self.authorized_contents(&prefix(name), LOCAL).await?;
             if contents.get(key).is_none_or(|own| own.create_revision != created) {
                 return Err(Status::unknown("mutex: session is expired"));
             }
@@ -189,15 +170,15 @@ impl Member {
         &self,
         range: KeyRange,
         after: Revision,
-        is_such: impl Fn(&coordination::Event) -> bool,
+        is_match: impl Fn(&coordination::Event) -> bool,
     ) -> Result<(), Status> {
         let mut watch = self.watches().watch(range, Some(after.next()));
-        let mut ended = pin!(standing::stopped(self.standing()));
+        let mut ended = pin!(availability::stopped(self.availability()));
         loop {
             tokio::select! {
                 () = &mut ended => return Err(stopped()),
                 changes = watch.next() => match changes {
-                    Ok(changes) if !changes.events.iter().any(&is_such) => {}
+                    Ok(changes) if !changes.events.iter().any(&is_match) => {}
                     // A compacted event may have been a match.
                     _ => return Ok(()),
                 },
@@ -215,7 +196,7 @@ impl Member {
     ) -> Result<Option<Revision>, Status> {
         let replace =
             Transaction::new().when(created_at(key, created)).then(Put::new(key.clone(), value).lease(lease));
-        let replaced = self.change(replace).await?;
+        let replaced = self.transact(replace).await?;
         Ok(replaced.succeeded.then_some(replaced.revision))
     }
 
@@ -227,7 +208,7 @@ impl Member {
     ) -> Result<(Option<KeyValue>, Revision), Status> {
         let oldest =
             RangeQuery::new(prefix(name)).order(OrderBy::CreateRevision, Direction::Ascending).limit(1);
-        let contents = self.readable(&prefix(name), level).await?;
+        let contents = self.authorized_contents(&prefix(name), level).await?;
         let found = self.search(contents, oldest).await?;
         Ok((found.pairs.first().map(|pair| (**pair).clone()), found.revision))
     }
@@ -240,6 +221,6 @@ impl Member {
 
 /// Returns the condition that `key` still has the creation revision `created`.
 pub(crate) fn created_at(key: &Bytes, created: Revision) -> Condition {
-    let created = Property::CreateRevision(signed(created.0));
+    let created = Property::CreateRevision(to_i64(created.0));
     Condition::new(key.clone(), Relation::Equal, created)
 }

@@ -1,7 +1,6 @@
 //! [`WatchBody`]: the HTTP body of a watch stream, encoded in chunks as the client reads it.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{mem, vec};
 
@@ -11,67 +10,21 @@ use futures::StreamExt;
 use hyper::body::{Body, Frame};
 use tonic::Status;
 
-use crate::kv::shown::{Shown, begin_field, field_bytes};
-use crate::pieces::{self, PIECE_BYTES};
-use crate::watch::stream::WatchStream;
-use crate::wire::WatchResponse;
-
-/// Field numbers of `WatchResponse.events`, `Event.kv` and `Event.prev_kv`.
-const EVENTS: u32 = 11;
-const KV: u32 = 2;
-const PREV_KV: u32 = 3;
-/// The encoded field `Event.type` of a delete. A put omits the field.
-const DELETE: &[u8] = &[1 << 3, 1];
+use crate::grpc::framing::{self, CHUNK_BYTES};
+use crate::services::watch::batch::{ResponseBatch, encode_event};
+use crate::services::watch::stream::WatchStream;
 
 /// Maximum size of events that are encoded once and shared among several watchers.
 const SHARED_BYTES_MAX: u64 = 1 << 20;
 /// Size from which shared events are sent as a separate chunk, without being copied.
 const UNCOPIED_BYTES_MIN: usize = 16 << 10;
 
-/// The same `WatchResponse` for each watcher in `ids`. It shares its events with the store.
-#[derive(Default)]
-pub(super) struct Answer {
-    pub(super) ids: Arc<[i64]>,
-    /// All fields except `watch_id` and `events`.
-    pub(super) fields: WatchResponse,
-    pub(super) events: Vec<Event>,
-    /// The sum of [`event_bytes`] over `events`.
-    pub(super) events_bytes: u64,
-}
-
-impl From<WatchResponse> for Answer {
-    fn from(fields: WatchResponse) -> Self {
-        Self { ids: [fields.watch_id].into(), fields, ..Self::default() }
-    }
-}
-
-fn own_bytes(event: &Event) -> usize {
-    let before = event.before.as_ref().map_or(0, |before| Shown::of(before, true).bytes(PREV_KV));
-    usize::from(event.is_delete) * DELETE.len() + Shown::of(&event.now, true).bytes(KV) + before
-}
-
-/// Returns the number of bytes that an event adds to a message.
-pub(super) fn event_bytes(event: &Event) -> u64 {
-    field_bytes(EVENTS, own_bytes(event)) as u64
-}
-
-fn encode(event: &Event, out: &mut Vec<u8>) {
-    begin_field(EVENTS, own_bytes(event), out);
-    if event.is_delete {
-        out.extend_from_slice(DELETE);
-    }
-    Shown::of(&event.now, true).encode(KV, out);
-    if let Some(before) = &event.before {
-        Shown::of(before, true).encode(PREV_KV, out);
-    }
-}
-
 /// The HTTP body of a `Watch` response.
-pub(super) struct Answers {
+pub(super) struct WatchBody {
     /// The source of responses. `None` once it has ended.
     stream: Option<WatchStream>,
     /// The batch that is being sent, and the number of its messages that were started.
-    answer: (Answer, usize),
+    batch: (ResponseBatch, usize),
     /// The encoded events of the batch, if they are encoded once for all its messages.
     shared: Bytes,
     /// The rest of the current message: either events to encode, or shared bytes.
@@ -81,60 +34,60 @@ pub(super) struct Answers {
     end: Option<Status>,
 }
 
-impl Answers {
-    pub(super) fn of(stream: WatchStream) -> Self {
+impl WatchBody {
+    pub(super) fn new(stream: WatchStream) -> Self {
         let (shared, unsent, unsent_bytes) = Default::default();
-        Self { stream: Some(stream), answer: Default::default(), shared, unsent, unsent_bytes, end: None }
+        Self { stream: Some(stream), batch: Default::default(), shared, unsent, unsent_bytes, end: None }
     }
 
     /// Encodes everything that is ready, up to the size of a chunk.
-    fn next_piece(&mut self, cx: &mut Context<'_>) -> Vec<u8> {
-        let mut piece = Vec::with_capacity(if self.unsent.len() > 0 { 2 * PIECE_BYTES } else { 0 });
-        while piece.len() < PIECE_BYTES && self.unsent_bytes.len() < UNCOPIED_BYTES_MIN {
+    fn next_chunk(&mut self, cx: &mut Context<'_>) -> Vec<u8> {
+        let mut chunk = Vec::with_capacity(if self.unsent.len() > 0 { 2 * CHUNK_BYTES } else { 0 });
+        while chunk.len() < CHUNK_BYTES && self.unsent_bytes.len() < UNCOPIED_BYTES_MIN {
             if let Some(event) = self.unsent.next() {
-                encode(&event, &mut piece);
+                encode_event(&event, &mut chunk);
                 continue;
             }
-            piece.extend_from_slice(&mem::take(&mut self.unsent_bytes));
-            let begun = if let Some(&id) = self.answer.0.ids.get(self.answer.1) {
-                self.begin_message(id, &mut piece)
+            chunk.extend_from_slice(&mem::take(&mut self.unsent_bytes));
+            let begun = if let Some(&id) = self.batch.0.ids.get(self.batch.1) {
+                self.begin_message(id, &mut chunk)
             } else {
-                let Some(Poll::Ready(answer)) = self.stream.as_mut().map(|stream| stream.poll_next_unpin(cx))
+                let Some(Poll::Ready(batch)) = self.stream.as_mut().map(|stream| stream.poll_next_unpin(cx))
                 else {
                     break;
                 };
-                answer.unwrap_or_else(|| Err(Status::ok(""))).map(|answer| self.begin_answer(answer))
+                batch.unwrap_or_else(|| Err(Status::ok(""))).map(|batch| self.begin_batch(batch))
             };
             if let Err(status) = begun {
-                (self.stream, self.answer, self.end) = (None, Default::default(), Some(status));
+                (self.stream, self.batch, self.end) = (None, Default::default(), Some(status));
             }
         }
-        piece
+        chunk
     }
 
-    fn begin_answer(&mut self, mut answer: Answer) {
-        if answer.ids.len() > 1 && answer.events_bytes <= SHARED_BYTES_MAX {
-            let mut shared = Vec::with_capacity(answer.events_bytes as usize);
-            mem::take(&mut answer.events).iter().for_each(|event| encode(event, &mut shared));
+    fn begin_batch(&mut self, mut batch: ResponseBatch) {
+        if batch.ids.len() > 1 && batch.events_bytes <= SHARED_BYTES_MAX {
+            let mut shared = Vec::with_capacity(batch.events_bytes as usize);
+            mem::take(&mut batch.events).iter().for_each(|event| encode_event(event, &mut shared));
             self.shared = shared.into();
         }
-        self.answer = (answer, 0);
+        self.batch = (batch, 0);
     }
 
-    fn begin_message(&mut self, id: i64, piece: &mut Vec<u8>) -> Result<(), Status> {
-        let (answer, begun) = &mut self.answer;
-        (answer.fields.watch_id, *begun) = (id, *begun + 1);
-        pieces::begin(&answer.fields, answer.events_bytes, piece)?;
-        (self.unsent, self.unsent_bytes) = if *begun == answer.ids.len() {
-            (mem::take(&mut answer.events).into_iter(), mem::take(&mut self.shared))
+    fn begin_message(&mut self, id: i64, chunk: &mut Vec<u8>) -> Result<(), Status> {
+        let (batch, begun) = &mut self.batch;
+        (batch.fields.watch_id, *begun) = (id, *begun + 1);
+        framing::begin_message(&batch.fields, batch.events_bytes, chunk)?;
+        (self.unsent, self.unsent_bytes) = if *begun == batch.ids.len() {
+            (mem::take(&mut batch.events).into_iter(), mem::take(&mut self.shared))
         } else {
-            (answer.events.clone().into_iter(), self.shared.clone())
+            (batch.events.clone().into_iter(), self.shared.clone())
         };
         Ok(())
     }
 }
 
-impl Body for Answers {
+impl Body for WatchBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -143,11 +96,11 @@ impl Body for Answers {
         if this.unsent_bytes.len() >= UNCOPIED_BYTES_MIN {
             return Poll::Ready(Some(Ok(Frame::data(mem::take(&mut this.unsent_bytes)))));
         }
-        let piece = this.next_piece(cx);
+        let chunk = this.next_chunk(cx);
         match this.stream {
-            _ if !piece.is_empty() => Poll::Ready(Some(Ok(Frame::data(piece.into())))),
+            _ if !chunk.is_empty() => Poll::Ready(Some(Ok(Frame::data(chunk.into())))),
             Some(_) => Poll::Pending,
-            None => Poll::Ready(this.end.take().as_ref().map(pieces::end)),
+            None => Poll::Ready(this.end.take().as_ref().map(framing::trailers)),
         }
     }
 }

@@ -15,19 +15,22 @@ use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};
 
 use crate::accounts::Accounts;
-use crate::kv::key_range;
-use crate::member::{Member, signed};
-use crate::standing::Availability;
-use crate::status::{COMPACTED, in_words, no_leader, of_account, stopped, too_many_requests};
-use crate::watch::answer::Answer;
-use crate::watch::feed::{Notice, Wish};
-use crate::watch::watchers::Watchers;
-use crate::watch_scheduler::ScheduledWaker;
+use crate::grpc::status::{
+    COMPACTED, from_account_refusal, no_leader, stopped, to_cancel_reason, too_many_requests,
+};
+use crate::grpc::to_i64;
+use crate::member::Member;
+use crate::member::availability::Availability;
+use crate::member::watch_scheduler::ScheduledWaker;
+use crate::services::kv::key_range;
+use crate::services::watch::batch::ResponseBatch;
+use crate::services::watch::feed::{FeedUpdate, WatchOptions};
+use crate::services::watch::watchers::Watchers;
 use crate::wire::watch_request::RequestUnion;
 use crate::wire::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 
 /// Interval of progress notifications for idle watchers that requested them. Kubernetes expects this value.
-const NOTIFIED_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The watcher ID in a response that concerns no watcher or all watchers.
 const NO_WATCHER: i64 = -1;
 /// Estimated memory of a watcher, without its keys.
@@ -44,22 +47,22 @@ pub(super) struct WatchStream {
     waker: ScheduledWaker,
     /// Yields the accounts after each change.
     accounts: BoxStream<'static, Arc<Accounts>>,
-    answers: VecDeque<Answer>,
+    responses: VecDeque<ResponseBatch>,
     /// Whether a progress request for all watchers is pending.
-    asks_for_progress: bool,
-    notifying: Option<Interval>,
+    progress_requested: bool,
+    progress_timer: Option<Interval>,
     /// Resolves to the final status when the stream must end. `None` once it has ended.
     end: Option<Pin<Box<dyn Future<Output = Status> + Send>>>,
 }
 
 impl WatchStream {
     pub(super) fn new(member: Member, requests: Streaming<WatchRequest>, needs_leader: bool) -> Self {
-        let mut standing = member.standing();
+        let mut availability = member.availability();
         let end = async move {
             let is_over = |now: &Availability| {
                 *now == Availability::Stopped || needs_leader && *now == Availability::Leaderless
             };
-            match standing.wait_for(is_over).await.as_deref() {
+            match availability.wait_for(is_over).await.as_deref() {
                 Ok(Availability::Leaderless) => no_leader(),
                 _ => stopped(),
             }
@@ -75,33 +78,33 @@ impl WatchStream {
             requests: Some(requests),
             watchers: Watchers::default(),
             accounts: accounts.boxed(),
-            answers: VecDeque::new(),
-            asks_for_progress: false,
-            notifying: None,
+            responses: VecDeque::new(),
+            progress_requested: false,
+            progress_timer: None,
             end: Some(Box::pin(end)),
         }
     }
 
-    fn carry_out(&mut self, request: WatchRequest) {
+    fn handle_request(&mut self, request: WatchRequest) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => {
                 // A watcher without a start revision starts after the revision in this header.
                 let header = self.member.header_now();
-                let answer = WatchResponse { header, created: true, ..WatchResponse::default() };
+                let response = WatchResponse { header, created: true, ..WatchResponse::default() };
                 let created = self.create(&request, header.map_or(0, |now| now.revision));
-                let answer = match created {
-                    Ok(watch_id) => WatchResponse { watch_id, ..answer },
+                let response = match created {
+                    Ok(watch_id) => WatchResponse { watch_id, ..response },
                     Err(reason) => WatchResponse {
                         watch_id: NO_WATCHER,
                         canceled: true,
                         cancel_reason: reason,
-                        ..answer
+                        ..response
                     },
                 };
-                self.answers.push_back(answer.into());
+                self.responses.push_back(response.into());
             }
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => self.asks_for_progress = true,
+            Some(RequestUnion::ProgressRequest(_)) => self.progress_requested = true,
             None => {}
         }
     }
@@ -110,8 +113,8 @@ impl WatchStream {
     fn cancel(&mut self, watch_id: i64) {
         if self.watchers.remove(watch_id) {
             let header = self.member.header_now();
-            let answer = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
-            self.answers.push_back(answer.into());
+            let response = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
+            self.responses.push_back(response.into());
         }
     }
 
@@ -120,11 +123,11 @@ impl WatchStream {
         let refusal = |(id, range)| Some((id, accounts.check_read(self.member.caller(), range).err()?));
         for (watch_id, refusal) in self.watchers.ranges().filter_map(refusal).collect::<Vec<_>>() {
             self.watchers.remove(watch_id);
-            self.answers.push_back(Answer::from(WatchResponse {
+            self.responses.push_back(ResponseBatch::from(WatchResponse {
                 header: self.member.header_now(),
                 watch_id,
                 canceled: true,
-                cancel_reason: in_words(&of_account(refusal)),
+                cancel_reason: to_cancel_reason(&from_account_refusal(refusal)),
                 ..WatchResponse::default()
             }));
         }
@@ -137,13 +140,13 @@ impl WatchStream {
     fn create(&mut self, request: &WatchCreateRequest, now: i64) -> Result<i64, String> {
         // Copy the keys: they are slices of the receive buffer, which would otherwise live as long as the watcher.
         let [key, end] = [&request.key, &request.range_end].map(|key| Bytes::copy_from_slice(key));
-        let room = self.member.room_to_watch(WATCHER_BYTES + key.len() + end.len());
-        let room = room.ok_or_else(|| in_words(&too_many_requests()))?;
+        let permit = self.member.reserve_watcher_bytes(WATCHER_BYTES + key.len() + end.len());
+        let permit = permit.ok_or_else(|| to_cancel_reason(&too_many_requests()))?;
         let key = if key.is_empty() { SMALLEST_KEY } else { key };
         let range = key_range(key, end).ok().filter(|range| !range.is_empty());
         let range = range.ok_or("mvcc: watcher range is empty")?;
         let is_permitted = self.member.accounts().check_read(self.member.caller(), &range);
-        is_permitted.map_err(|refusal| in_words(&of_account(refusal)))?;
+        is_permitted.map_err(|refusal| to_cancel_reason(&from_account_refusal(refusal)))?;
         let first = match u64::try_from(request.start_revision) {
             Ok(0) => now.cast_unsigned() + 1,
             Ok(first) => first,
@@ -156,31 +159,37 @@ impl WatchStream {
             }
             id => id,
         };
-        self.watchers.add(id, Wish::of(range, request), Revision(first), self.member.watches(), room);
-        if request.progress_notify && self.notifying.is_none() {
-            self.notifying = Some(interval_at(Instant::now() + NOTIFIED_EVERY, NOTIFIED_EVERY));
+        self.watchers.add(
+            id,
+            WatchOptions::new(range, request),
+            Revision(first),
+            self.member.watches(),
+            permit,
+        );
+        if request.progress_notify && self.progress_timer.is_none() {
+            self.progress_timer = Some(interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL));
         }
         Ok(id)
     }
 
     /// Queues the responses to a feed's update for the watchers `ids`.
-    fn report(&mut self, ids: &[i64], notice: Notice) {
-        match notice {
-            Notice::Changes(revision, answers) => {
+    fn report(&mut self, ids: &[i64], update: FeedUpdate) {
+        match update {
+            FeedUpdate::Changes(revision, responses) => {
                 let (header, ids) = (self.member.header(revision), Arc::<[i64]>::from(ids));
-                for mut answer in answers {
-                    (answer.fields.header, answer.ids) = (header, ids.clone());
-                    self.answers.push_back(answer);
+                for mut response in responses {
+                    (response.fields.header, response.ids) = (header, ids.clone());
+                    self.responses.push_back(response);
                 }
             }
-            Notice::Compacted(compacted) => {
+            FeedUpdate::Compacted(compacted) => {
                 for &watch_id in ids {
                     self.watchers.remove(watch_id);
-                    self.answers.push_back(Answer::from(WatchResponse {
+                    self.responses.push_back(ResponseBatch::from(WatchResponse {
                         header: Some(ResponseHeader::default()),
                         watch_id,
                         canceled: true,
-                        compact_revision: signed(compacted.0),
+                        compact_revision: to_i64(compacted.0),
                         ..WatchResponse::default()
                     }));
                 }
@@ -189,14 +198,14 @@ impl WatchStream {
     }
 
     /// Responds to a progress request once no events are pending, so that the reported revision is never ahead of an event.
-    fn announce_progress(&mut self) {
+    fn respond_to_progress_request(&mut self) {
         if let Some(revision) = self.watchers.progress() {
             self.report_progress(NO_WATCHER, revision);
-            self.asks_for_progress = false;
+            self.progress_requested = false;
         }
     }
 
-    fn notify(&mut self) {
+    fn notify_idle_watchers(&mut self) {
         for (watch_id, revision) in self.watchers.take_idle() {
             self.report_progress(watch_id, revision);
         }
@@ -204,12 +213,12 @@ impl WatchStream {
 
     fn report_progress(&mut self, watch_id: i64, revision: Revision) {
         let header = self.member.header(revision);
-        self.answers.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() }.into());
+        self.responses.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() }.into());
     }
 }
 
 impl Stream for WatchStream {
-    type Item = Result<Answer, Status>;
+    type Item = Result<ResponseBatch, Status>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
@@ -219,8 +228,8 @@ impl Stream for WatchStream {
             return Poll::Ready(Some(Err(status)));
         }
         loop {
-            if let Some(answer) = this.answers.pop_front() {
-                return Poll::Ready(Some(Ok(answer)));
+            if let Some(response) = this.responses.pop_front() {
+                return Poll::Ready(Some(Ok(response)));
             }
             // Without yielding, an always-ready stream would starve the node and all other clients.
             ready!(pin!(consume_budget()).poll(cx));
@@ -228,7 +237,7 @@ impl Stream for WatchStream {
             if let Some(requests) = &mut this.requests {
                 match requests.poll_next_unpin(cx) {
                     Poll::Ready(Some(Ok(request))) => {
-                        this.carry_out(request);
+                        this.handle_request(request);
                         continue;
                     }
                     Poll::Ready(Some(Err(status))) => {
@@ -240,23 +249,23 @@ impl Stream for WatchStream {
                     Poll::Pending => {}
                 }
             }
-            let notice = this.watchers.poll_next(&mut this.waker.context(cx, this.watchers.len()));
+            let update = this.watchers.poll_next(&mut this.waker.context(cx, this.watchers.len()));
             // Check permissions after polling the feeds, so that a client never sees an event that follows a revocation.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);
             }
-            if let Poll::Ready((feed, notice)) = notice {
-                this.report(&this.watchers.of(feed), notice);
+            if let Poll::Ready((feed, update)) = update {
+                this.report(&this.watchers.ids_of(feed), update);
                 continue;
             }
-            if this.asks_for_progress {
-                this.announce_progress();
+            if this.progress_requested {
+                this.respond_to_progress_request();
             }
-            if this.notifying.as_mut().is_some_and(|interval| interval.poll_tick(cx).is_ready()) {
-                this.notify();
+            if this.progress_timer.as_mut().is_some_and(|interval| interval.poll_tick(cx).is_ready()) {
+                this.notify_idle_watchers();
                 continue;
             }
-            if this.answers.is_empty() {
+            if this.responses.is_empty() {
                 return Poll::Pending;
             }
         }

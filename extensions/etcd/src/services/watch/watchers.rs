@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::SelectAll;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::watch::feed::{Feed, FeedHandle, FeedId, Notice, Wish};
+use crate::services::watch::feed::{Feed, FeedHandle, FeedId, FeedUpdate, WatchOptions};
 
 /// The watchers of 1 stream.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(super) struct Watchers {
     feeds: SelectAll<Feed>,
     groups: HashMap<FeedId, Group>,
     /// The newest feed for each set of options. Further watchers may join it.
-    joinable: HashMap<Wish, FeedId>,
+    joinable: HashMap<WatchOptions, FeedId>,
     /// The feed of each active watcher, and its share of the member's memory budget.
     by_id: BTreeMap<i64, (FeedId, OwnedSemaphorePermit)>,
     next_feed: FeedId,
@@ -28,7 +28,7 @@ pub(super) struct Watchers {
 
 /// The watchers that share 1 feed.
 struct Group {
-    wish: Wish,
+    options: WatchOptions,
     feed: FeedHandle,
     ids: BTreeSet<i64>,
     /// Whether the feed had no events since the last progress notification was due.
@@ -57,28 +57,29 @@ impl Watchers {
     pub(super) fn add(
         &mut self,
         id: i64,
-        wish: Wish,
+        options: WatchOptions,
         first: Revision,
         watches: &Watches,
-        room: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) {
         let is_at_first = |group: &Group| group.feed.progress() == Some(first.prev());
-        let joined = self.joinable.get(&wish).filter(|feed| self.groups.get(feed).is_some_and(is_at_first));
-        let feed = joined.copied().unwrap_or_else(|| self.begin_feed(wish, first, watches));
+        let joined =
+            self.joinable.get(&options).filter(|feed| self.groups.get(feed).is_some_and(is_at_first));
+        let feed = joined.copied().unwrap_or_else(|| self.begin_feed(options, first, watches));
         self.groups.entry(feed).and_modify(|group| group.ids.extend([id]));
-        self.by_id.insert(id, (feed, room));
+        self.by_id.insert(id, (feed, permit));
     }
 
-    fn begin_feed(&mut self, wish: Wish, first: Revision, watches: &Watches) -> FeedId {
+    fn begin_feed(&mut self, options: WatchOptions, first: Revision, watches: &Watches) -> FeedId {
         let id = self.next_feed;
         self.next_feed += 1;
-        let (feed, handle) = Feed::new(id, &wish, watches.watch(wish.range.clone(), Some(first)));
+        let (feed, handle) = Feed::new(id, &options, watches.watch(options.range.clone(), Some(first)));
         self.feeds.push(feed);
         // Fragmenting watchers are not coalesced, because clients expect the fragments for 1 watcher consecutively.
-        if !wish.accepts_fragments {
-            self.joinable.insert(wish.clone(), id);
+        if !options.accepts_fragments {
+            self.joinable.insert(options.clone(), id);
         }
-        self.groups.insert(id, Group { wish, feed: handle, ids: BTreeSet::new(), is_idle: false });
+        self.groups.insert(id, Group { options, feed: handle, ids: BTreeSet::new(), is_idle: false });
         id
     }
 
@@ -88,29 +89,29 @@ impl Watchers {
         let is_last =
             self.groups.get_mut(&feed).is_some_and(|group| group.ids.remove(&id) && group.ids.is_empty());
         if is_last
-            && let Some(Group { wish, .. }) = self.groups.remove(&feed)
-            && self.joinable.get(&wish) == Some(&feed)
+            && let Some(Group { options, .. }) = self.groups.remove(&feed)
+            && self.joinable.get(&options) == Some(&feed)
         {
-            self.joinable.remove(&wish);
+            self.joinable.remove(&options);
         }
         true
     }
 
     /// Returns the ID and the key range of each watcher.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
-        self.by_id.iter().filter_map(|(id, (feed, _))| Some((*id, &self.groups.get(feed)?.wish.range)))
+        self.by_id.iter().filter_map(|(id, (feed, _))| Some((*id, &self.groups.get(feed)?.options.range)))
     }
 
     /// Polls for the next update of any feed.
-    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(FeedId, Notice)> {
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(FeedId, FeedUpdate)> {
         // Without feeds no waker is needed: only a client request can add a feed.
-        let Some((feed, notice)) = ready!(self.feeds.poll_next_unpin(cx)) else { return Poll::Pending };
+        let Some((feed, update)) = ready!(self.feeds.poll_next_unpin(cx)) else { return Poll::Pending };
         self.groups.entry(feed).and_modify(|group| group.is_idle = false);
-        Poll::Ready((feed, notice))
+        Poll::Ready((feed, update))
     }
 
     /// Returns the IDs of a feed's remaining watchers.
-    pub(super) fn of(&self, feed: FeedId) -> Vec<i64> {
+    pub(super) fn ids_of(&self, feed: FeedId) -> Vec<i64> {
         self.groups.get(&feed).map(|group| group.ids.iter().copied().collect()).unwrap_or_default()
     }
 
@@ -122,7 +123,7 @@ impl Watchers {
     /// Returns the ID and progress of each watcher that requested progress notifications and had no events since the last call.
     pub(super) fn take_idle(&mut self) -> Vec<(i64, Revision)> {
         let mut idle = Vec::new();
-        for group in self.groups.values_mut().filter(|group| group.wish.is_notified) {
+        for group in self.groups.values_mut().filter(|group| group.options.progress_notify) {
             if std::mem::replace(&mut group.is_idle, true)
                 && let Some(revision) = group.feed.progress()
             {
@@ -154,9 +155,9 @@ mod tests {
 
     impl Stream {
         fn watch(&mut self, id: i64, first: u64, request: &WatchCreateRequest) {
-            let room = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-            let wish = Wish::of(KeyRange::key("a"), request);
-            self.watchers.add(id, wish, Revision(first), &self.store.watches(), room);
+            let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+            let options = WatchOptions::new(KeyRange::key("a"), request);
+            self.watchers.add(id, options, Revision(first), &self.store.watches(), permit);
         }
 
         fn put(&mut self) {
@@ -165,19 +166,23 @@ mod tests {
         }
 
         /// Returns the watchers and the event revisions of each pending update.
-        fn shown(&mut self) -> BTreeSet<(Vec<i64>, Vec<u64>)> {
-            let (mut shown, mut cx) = (BTreeSet::new(), Context::from_waker(noop_waker_ref()));
-            while let Poll::Ready((feed, Notice::Changes(_, answers))) = self.watchers.poll_next(&mut cx) {
-                let events = answers.iter().flat_map(|answer| &answer.events);
-                shown
-                    .insert((self.watchers.of(feed), events.map(|event| event.now.mod_revision.0).collect()));
+        fn pending_updates(&mut self) -> BTreeSet<(Vec<i64>, Vec<u64>)> {
+            let (mut pending_updates, mut cx) = (BTreeSet::new(), Context::from_waker(noop_waker_ref()));
+            while let Poll::Ready((feed, FeedUpdate::Changes(_, responses))) =
+                self.watchers.poll_next(&mut cx)
+            {
+                let events = responses.iter().flat_map(|response| &response.events);
+                pending_updates.insert((
+                    self.watchers.ids_of(feed),
+                    events.map(|event| event.now.mod_revision.0).collect(),
+                ));
             }
-            shown
+            pending_updates
         }
     }
 
     #[test]
-    fn watchers_share_a_feed_only_if_they_are_to_see_the_same() {
+    fn watchers_share_feed_only_with_same_options_and_position() {
         let (mut stream, plain) = (Stream::default(), WatchCreateRequest::default());
         stream.watch(1, 2, &plain);
         stream.watch(2, 2, &plain);
@@ -187,25 +192,28 @@ mod tests {
         stream.watch(4, 3, &plain);
         stream.put();
         assert_eq!(
-            stream.shown(),
+            stream.pending_updates(),
             [(vec![1, 2], vec![2, 3]), (vec![3], vec![2, 3]), (vec![4], vec![3])].into()
         );
         stream.watch(5, 4, &plain);
         stream.watch(6, 3, &plain);
         assert!([1, 3].map(|id| stream.watchers.remove(id)) == [true; 2] && !stream.watchers.remove(1));
         stream.put();
-        assert_eq!(stream.shown(), [(vec![2], vec![4]), (vec![4, 5], vec![4]), (vec![6], vec![3, 4])].into());
+        assert_eq!(
+            stream.pending_updates(),
+            [(vec![2], vec![4]), (vec![4, 5], vec![4]), (vec![6], vec![3, 4])].into()
+        );
     }
 
     #[test]
-    fn a_feed_ends_with_its_last_watcher() {
+    fn feed_without_watchers_is_removed() {
         let (mut stream, plain) = (Stream::default(), WatchCreateRequest::default());
         for id in [1, 2] {
             stream.watch(id, 2, &plain);
         }
         assert_eq!([1, 2].map(|id| stream.watchers.remove(id)), [true; 2]);
         stream.put();
-        assert!(stream.shown().is_empty());
+        assert!(stream.pending_updates().is_empty());
         let Watchers { feeds, groups, joinable, .. } = stream.watchers;
         assert!(feeds.is_empty() && groups.is_empty() && joinable.is_empty());
     }

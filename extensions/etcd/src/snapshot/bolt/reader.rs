@@ -11,7 +11,7 @@ use bytes::Buf;
 use super::{
     BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META_BYTES, VERSION, checksum,
 };
-use crate::snapshot::{cut_off, damaged, foreign};
+use crate::snapshot::{damaged, not_a_snapshot, truncated};
 
 /// Limits of the page size. bbolt uses the page size of the machine that creates the file.
 const PAGE_BYTES_MIN: u64 = 512;
@@ -48,7 +48,7 @@ impl<F: Read + Seek> Reader<F> {
         let second = Meta::read(&mut file, first.page_bytes, file_bytes)?;
         let meta = if second.transaction > first.transaction { second } else { first };
         if meta.pages > file_bytes / meta.page_bytes {
-            return Err(cut_off());
+            return Err(truncated());
         }
         let is_read = vec![false; usize::try_from(meta.pages).map_err(io::Error::other)?];
         let mut reader = Self { file, page_bytes: meta.page_bytes, is_read, buckets: BTreeMap::new() };
@@ -92,10 +92,10 @@ impl<F: Read + Seek> Reader<F> {
         let (mut waiting, mut last) = (Vec::new(), Vec::new());
         loop {
             let siblings = waiting.len();
-            for element in elements(&page).ok_or_else(|| damaged("a page is no sound branch or leaf"))? {
+            for element in elements(&page).ok_or_else(|| damaged("a page is no valid branch or leaf"))? {
                 match element {
                     Element::Child(id) => waiting.push(id),
-                    Element::Entry { flags, .. } if flags != expected => return Err(foreign()),
+                    Element::Entry { flags, .. } if flags != expected => return Err(not_a_snapshot()),
                     Element::Entry { key, .. } if key <= last.as_slice() => {
                         return Err(damaged("its keys are out of order"));
                     }
@@ -118,12 +118,12 @@ impl<F: Read + Seek> Reader<F> {
         self.file.seek(SeekFrom::Start(id * self.page_bytes))?;
         self.file.read_exact(&mut page)?;
         if (&page[..]).get_u64_le() != id {
-            return Err(damaged(format!("page {id} has the number of another")));
+            return Err(damaged(format!("page {id} has the ID of another page")));
         }
-        let further = u64::from((&page[HEADER_BYTES - 4..]).get_u32_le());
-        (1..=further).try_for_each(|behind| self.claim(id + behind))?;
+        let overflow = u64::from((&page[HEADER_BYTES - 4..]).get_u32_le());
+        (1..=overflow).try_for_each(|behind| self.claim(id + behind))?;
         let first = page.len();
-        page.resize(usize::try_from((1 + further) * self.page_bytes).map_err(io::Error::other)?, 0);
+        page.resize(usize::try_from((1 + overflow) * self.page_bytes).map_err(io::Error::other)?, 0);
         self.file.read_exact(&mut page[first..])?;
         Ok(page)
     }
@@ -132,7 +132,7 @@ impl<F: Read + Seek> Reader<F> {
     fn claim(&mut self, id: u64) -> io::Result<()> {
         let is_read = usize::try_from(id).ok().and_then(|id| self.is_read.get_mut(id));
         match is_read.map(|is_read| mem::replace(is_read, true)) {
-            None => Err(damaged(format!("page {id} lies behind its end"))),
+            None => Err(damaged(format!("page {id} is beyond the end of the file"))),
             Some(true) => Err(damaged(format!("page {id} is used twice"))),
             Some(false) => Ok(()),
         }
@@ -143,19 +143,19 @@ impl Meta {
     fn read(file: &mut (impl Read + Seek), at: u64, file_bytes: u64) -> io::Result<Self> {
         let mut page = [0; HEADER_BYTES + META_BYTES + 8];
         if at + page.len() as u64 > file_bytes {
-            return Err(if at == 0 { foreign() } else { cut_off() });
+            return Err(if at == 0 { not_a_snapshot() } else { truncated() });
         }
         file.seek(SeekFrom::Start(at))?;
         file.read_exact(&mut page)?;
         let (mut meta, mut sum) = page[HEADER_BYTES..].split_at(META_BYTES);
-        let is_sound = checksum(meta) == sum.get_u64_le();
+        let is_valid = checksum(meta) == sum.get_u64_le();
         let [magic, version, page_bytes, _flags] = [(); 4].map(|()| meta.get_u32_le());
         let [root, _sequence, _free_list, pages, transaction] = [(); 5].map(|()| meta.get_u64_le());
         let page_bytes = u64::from(page_bytes);
         if at == 0 && (magic, version) != (MAGIC, VERSION) {
-            return Err(foreign());
+            return Err(not_a_snapshot());
         }
-        if !is_sound || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes) {
+        if !is_valid || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes) {
             return Err(damaged(format!("the meta page at byte {at} is wrong")));
         }
         Ok(Self { page_bytes, root, pages, transaction })

@@ -12,27 +12,27 @@ const PAGE: usize = 4096;
 type Entries = Vec<(Bytes, Bytes)>;
 
 /// Returns random entries. Long keys produce deep trees, and long values produce overflow pages.
-fn entries(dice: &mut Prng, count: u64, key_bytes_max: u64) -> Entries {
+fn entries(rng: &mut Prng, count: u64, key_bytes_max: u64) -> Entries {
     let entry = |number: u64| {
         let mut key = number.to_be_bytes().to_vec();
-        key.resize(8 + dice.below(key_bytes_max) as usize, b'k');
-        let value_bytes_max = if dice.below(20) == 0 { 20_000 } else { 100 };
-        (key.into(), vec![number as u8; dice.below(value_bytes_max) as usize].into())
+        key.resize(8 + rng.below(key_bytes_max) as usize, b'k');
+        let value_bytes_max = if rng.below(20) == 0 { 20_000 } else { 100 };
+        (key.into(), vec![number as u8; rng.below(value_bytes_max) as usize].into())
     };
     (0..count).map(entry).collect()
 }
 
-fn written(entries: &Entries, piece_bytes: usize) -> Vec<u8> {
+fn written(entries: &Entries, chunk_bytes: usize) -> Vec<u8> {
     let mut writer = Writer::new(|| {
         vec![Bucket::new("full", entries.clone().into_iter()), Bucket::new("empty", std::iter::empty())]
     });
     let mut file = Vec::new();
     while (file.len() as u64) < writer.file_bytes() {
-        let piece = writer.piece(piece_bytes);
-        assert!((1..piece_bytes + 100_000).contains(&piece.len()), "{}", piece.len());
-        file.extend(piece);
+        let chunk = writer.chunk(chunk_bytes);
+        assert!((1..chunk_bytes + 100_000).contains(&chunk.len()), "{}", chunk.len());
+        file.extend(chunk);
     }
-    assert_eq!((file.len() as u64, writer.piece(1).len()), (writer.file_bytes(), 0));
+    assert_eq!((file.len() as u64, writer.chunk(1).len()), (writer.file_bytes(), 0));
     file
 }
 
@@ -67,13 +67,13 @@ fn branch_levels(file: &[u8]) -> usize {
 }
 
 #[test]
-fn a_file_is_read_as_it_was_written() {
+fn file_with_random_entries_round_trips() {
     let mut levels_max = 0;
     for seed in 0..60 {
-        let dice = &mut Prng::of(seed, NodeId(1));
-        let count = if seed < 10 { seed } else { dice.below(600) };
-        let entries = entries(dice, count, [1, 300, 3000][seed as usize % 3]);
-        let file = written(&entries, 1 + dice.below(50_000) as usize);
+        let rng = &mut Prng::of(seed, NodeId(1));
+        let count = if seed < 10 { seed } else { rng.below(600) };
+        let entries = entries(rng, count, [1, 300, 3000][seed as usize % 3]);
+        let file = written(&entries, 1 + rng.below(50_000) as usize);
         assert!(read(&file).unwrap() == entries, "seed {seed}");
         assert!(pages(&file).iter().all(|(_, kind, count)| *kind != BRANCH || *count >= 2), "seed {seed}");
         levels_max = levels_max.max(branch_levels(&file));
@@ -82,14 +82,14 @@ fn a_file_is_read_as_it_was_written() {
 }
 
 #[test]
-fn flipped_bytes_never_make_more_than_the_file_holds() {
-    let dice = &mut Prng::of(1, NodeId(1));
-    let mut file = written(&entries(dice, 40, 1500), PAGE);
+fn read_flipped_bytes_yields_at_most_file_size() {
+    let rng = &mut Prng::of(1, NodeId(1));
+    let mut file = written(&entries(rng, 40, 1500), PAGE);
     let (pages, mut refused) = (pages(&file), 0);
     for _ in 0..4000 {
         // The start of a page holds the IDs, offsets and lengths that the reader follows.
-        let at = pages[dice.below(pages.len() as u64) as usize].0 + dice.below(80) as usize;
-        let flipped = if dice.below(2) == 0 { 1 << dice.below(8) } else { dice.roll() as u8 };
+        let at = pages[rng.below(pages.len() as u64) as usize].0 + rng.below(80) as usize;
+        let flipped = if rng.below(2) == 0 { 1 << rng.below(8) } else { rng.roll() as u8 };
         file[at] ^= flipped;
         match read(&file) {
             Ok(found) => assert!(found.iter().map(|(_, value)| value.len()).sum::<usize>() < file.len()),
@@ -104,7 +104,7 @@ fn flipped_bytes_never_make_more_than_the_file_holds() {
 }
 
 #[test]
-fn a_file_that_was_cut_is_refused() {
+fn read_truncated_file_fails() {
     let file = written(&entries(&mut Prng::of(2, NodeId(1)), 40, 1500), PAGE);
     for length in (0..100).chain((0..file.len()).step_by(256)) {
         assert_eq!(read(&file[..length]).unwrap_err().kind(), io::ErrorKind::InvalidData, "{length}");
@@ -112,7 +112,7 @@ fn a_file_that_was_cut_is_refused() {
 }
 
 #[test]
-fn a_branch_that_is_its_own_child_is_refused() {
+fn read_cyclic_branch_fails() {
     let mut file = written(&entries(&mut Prng::of(3, NodeId(1)), 200, 1), PAGE);
     let (at, ..) = pages(&file).into_iter().find(|(_, kind, _)| *kind == BRANCH).unwrap();
     file[at + 24..at + 32].copy_from_slice(&((at / PAGE) as u64).to_le_bytes());
@@ -120,7 +120,7 @@ fn a_branch_that_is_its_own_child_is_refused() {
 }
 
 #[test]
-fn entries_that_share_their_bytes_are_refused() {
+fn read_overlapping_entries_fails() {
     let entry = |key: &'static str, bytes| (Bytes::from(key), Bytes::from(vec![7; bytes]));
     let mut file = written(&vec![entry("a", 0), entry("b", 3000)], PAGE);
     let (at, ..) = pages(&file).into_iter().find(|(_, kind, count)| (*kind, *count) == (LEAF, 2)).unwrap();

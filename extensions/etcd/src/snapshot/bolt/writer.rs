@@ -51,8 +51,8 @@ impl Writer {
         let mut counting = Self::of(buckets(), None);
         while counting.step() {}
         let pages = counting.pages.next;
-        let beginning = beginning(counting.pages.last, pages);
-        Self { file_bytes: pages * PAGE_BYTES as u64, ..Self::of(buckets(), Some(beginning)) }
+        let header = encode_header_pages(counting.pages.last, pages);
+        Self { file_bytes: pages * PAGE_BYTES as u64, ..Self::of(buckets(), Some(header)) }
     }
 
     fn of(mut buckets: Vec<Bucket>, unsent: Option<Vec<u8>>) -> Self {
@@ -72,7 +72,7 @@ impl Writer {
     }
 
     /// Returns the next pages: at least `bytes_min` bytes, unless the file ends first.
-    pub(in crate::snapshot) fn piece(&mut self, bytes_min: usize) -> Vec<u8> {
+    pub(in crate::snapshot) fn chunk(&mut self, bytes_min: usize) -> Vec<u8> {
         while self.pages.unsent.as_ref().is_some_and(|unsent| unsent.len() < bytes_min) && self.step() {}
         self.pages.unsent.as_mut().map(mem::take).unwrap_or_default()
     }
@@ -110,6 +110,7 @@ impl Element {
     }
 }
 
+/// A B+ tree under construction.
 #[derive(Default)]
 struct Tree {
     /// The elements that are not yet in a page, by height. Index 0 is the leaf level.
@@ -160,6 +161,7 @@ impl Tree {
     }
 }
 
+/// Allocates page IDs, and encodes pages into a buffer.
 struct Pages {
     next: u64,
     /// ID of the page that was written last.
@@ -199,15 +201,15 @@ impl Pages {
     }
 }
 
-fn put_header(out: &mut Vec<u8>, id: u64, kind: u16, elements: usize, further_pages: usize) {
+fn put_header(out: &mut Vec<u8>, id: u64, kind: u16, elements: usize, overflow_pages: usize) {
     out.put_u64_le(id);
     out.put_u16_le(kind);
     out.put_u16_le(elements as u16);
-    out.put_u32_le(further_pages as u32);
+    out.put_u32_le(overflow_pages as u32);
 }
 
 /// Encodes the meta pages and the free list of a file with `pages` pages and the root page `root`.
-fn beginning(root: u64, pages: u64) -> Vec<u8> {
+fn encode_header_pages(root: u64, pages: u64) -> Vec<u8> {
     let mut out = Vec::new();
     for id in 0..FREE_LIST_PAGE {
         put_header(&mut out, id, META, 0, 0);

@@ -10,7 +10,7 @@ use quorate::{
 use tempfile::TempDir;
 
 use super::*;
-use crate::auth::token::Claims;
+use crate::services::auth::token::Claims;
 use crate::{ServerConfig, State};
 
 const CLUSTER: &str = "restored";

@@ -1,0 +1,16 @@
+//! Former names of public items, kept so that released programs still compile.
+
+use tonic::Status;
+
+// A type alias would break `use Offer::*`, and a re-export cannot be deprecated.
+pub use crate::server::PortServices as Offer;
+use crate::server::Server;
+use crate::state::Announcement;
+
+impl Server {
+    #[doc(hidden)]
+    #[deprecated(note = "use `announce`")]
+    pub async fn introduce(&self, announcement: Announcement) -> Result<(), Status> {
+        self.announce(announcement).await
+    }
+}

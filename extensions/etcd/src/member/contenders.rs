@@ -1,0 +1,20 @@
+//! [`Contenders`]: the pending lock and campaign requests of a member.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use coordination::Revision;
+
+/// The contenders with pending requests on this member, by queue key.
+pub(crate) type Contenders = Mutex<HashMap<Bytes, Contender>>;
+
+/// The pending requests for 1 queue key. There can be several, because a client may retry before its cancelled request has ended.
+#[derive(Default)]
+pub(crate) struct Contender {
+    pub(crate) requests: usize,
+    /// The revision at which a pending request created the key.
+    pub(crate) created: Revision,
+    /// The creation revision of the key that last reached the front of the queue.
+    pub(crate) served: Revision,
+}

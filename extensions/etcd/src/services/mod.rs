@@ -1,0 +1,10 @@
+//! etcd's gRPC services, each implemented on [`Member`](crate::member::Member).
+
+pub(crate) mod auth;
+mod cluster;
+mod health;
+pub(crate) mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+pub(crate) mod watch;
