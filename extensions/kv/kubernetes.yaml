@@ -49,7 +49,7 @@ spec:
       labels:
         app: kv
     spec:
-      terminationGracePeriodSeconds: 30 # a member needs a few seconds to hand over and close its log
+      terminationGracePeriodSeconds: 30 # a member needs a few seconds to transfer leadership and close its log
       affinity:
         podAntiAffinity: # each member on a machine of its own
           requiredDuringSchedulingIgnoredDuringExecution:

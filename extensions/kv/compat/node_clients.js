@@ -60,7 +60,7 @@ async function passwords(client) {
   await rejects(read({ password: "wrong" }), /WRONGPASS/);
   same(await read({ username: "default", password: PASSWORD }), null);
   same(await library.send(client, "CLIENT", "GETNAME"), "compat");
-  // A library may fall back to RESP2 without a word.
+  // A library may fall back to RESP2 silently.
   const hello = await library.send(client, "HELLO");
   same(Array.isArray(hello) ? hello[hello.indexOf("proto") + 1] : hello.proto, protocol);
 }

@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate::LogTime;
 
-/// What the clock shows, as the log counts time.
-pub fn wall_time() -> LogTime {
-    LogTime(since_1970().as_millis() as u64)
+/// Returns the Unix time in milliseconds, which is the unit of log time.
+pub(crate) fn wall_time() -> LogTime {
+    LogTime(since_unix_epoch().as_millis() as u64)
 }
 
-/// The same in full.
-pub fn since_1970() -> Duration {
+/// Returns the time since the Unix epoch.
+pub(crate) fn since_unix_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

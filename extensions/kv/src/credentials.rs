@@ -1,5 +1,4 @@
-//! [`Credentials`]: how members authenticate each other: with certificates, a secret, or not at all; and the certificate that they show
-//! to clients.
+//! [`Credentials`]: the optional shared secret and certificates with which members authenticate each other, and the certificate for clients.
 
 use std::path::{Path, PathBuf};
 #[cfg(not(feature = "tls"))]
@@ -15,78 +14,75 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::console;
 
-/// Where the credentials are.
+/// The command-line options for credentials.
 #[derive(Clone, Debug, Args)]
-pub struct Credentials {
-    /// This member's certificate, in PEM form, for the name node-ID.CLUSTER.quorate. With it, members talk TLS.
+pub(crate) struct Credentials {
+    /// This member's PEM certificate, for the name node-ID.CLUSTER.quorate. Enables TLS between members.
     #[arg(long, value_name = "FILE", requires_all = ["tls_key", "tls_ca"])]
     pub tls_cert: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of --tls-cert.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// The authority that signs the members' certificates. SIGHUP reads all three files again.
+    /// The certificate of the CA that signs the members' certificates. SIGHUP reloads all 3 files.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_ca: Option<PathBuf>,
-    /// A secret that all members share, at least 16 bytes. It keeps other nodes out, but without TLS nothing is
-    /// encrypted.
+    /// A file with a secret of at least 16 bytes that all members share. The secret authenticates members, but encrypts nothing.
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// The certificate for clients, in PEM form, for the name or IP address at which they reach this member. With it, --client-listen
-    /// takes TLS only. It may be the one of --tls-cert, if that is also for this name. SIGHUP reads it again.
+    /// The PEM certificate for clients, for the name or IP address at which they reach this member. With it, --client-listen accepts only TLS.
+    /// May be the file of --tls-cert, if that certificate also has this name. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE", requires_all = ["client_tls_key", "encrypted"])]
     pub client_tls_cert: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of --client-tls-cert.
     #[arg(long, value_name = "FILE", requires = "client_tls_cert")]
     pub client_tls_key: Option<PathBuf>,
 }
 
-/// The credentials themselves.
+/// The loaded credentials of a member.
 #[derive(Clone, Default, Debug)]
-pub struct Shown {
-    /// What the members share.
+pub(crate) struct LoadedCredentials {
+    /// The secret that the members share.
     pub secret: Option<Secret>,
     #[cfg(feature = "tls")]
     tls: Option<quorate::Tls>,
-    /// What is shown to clients.
-    pub to_clients: Option<ListenerTls>,
+    /// The TLS configuration of the ports for clients.
+    pub client_tls: Option<ListenerTls>,
 }
 
 #[cfg(feature = "tls")]
-pub use quorate::{ClientTls, ListenerTls};
+pub(crate) use quorate::{ClientTls, ListenerTls};
 
-/// Without the feature there is none.
+/// An uninhabited placeholder for `quorate::ListenerTls`, in builds without the feature `tls`.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
-pub enum ListenerTls {}
+pub(crate) enum ListenerTls {}
 
 #[cfg(not(feature = "tls"))]
 impl ListenerTls {
-    pub fn accept(&self, _: TcpStream) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
+    pub(crate) fn accept(&self, _: TcpStream) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
         match *self {}
     }
 
-    pub fn accept_http(self, _: TcpStream) -> Ready<io::Result<TcpStream>> {
+    pub(crate) fn accept_http(self, _: TcpStream) -> Ready<io::Result<TcpStream>> {
         match self {}
     }
 }
 
-/// Without the feature there is none.
+/// An uninhabited placeholder for `quorate::ClientTls`, in builds without the feature `tls`.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
-pub enum ClientTls {}
+pub(crate) enum ClientTls {}
 
 #[cfg(not(feature = "tls"))]
 impl ClientTls {
-    pub fn connect(&self, _: TcpStream, _: &Address) -> Ready<Result<TcpStream, String>> {
+    pub(crate) fn connect(&self, _: TcpStream, _: &Address) -> Ready<Result<TcpStream, String>> {
         match *self {}
     }
 }
 
-/// TLS of a client that trusts the authority in this file.
-///
-/// # Errors
-/// A sentence that says what is wrong with the file, or that this program has no TLS.
-pub fn trusting(authority: &Path) -> Result<ClientTls, String> {
+/// Returns a client's TLS configuration that trusts the CA certificate in the file `authority`.
+/// Fails if the file is invalid, or if this build has no TLS.
+pub(crate) fn client_tls_from(authority: &Path) -> Result<ClientTls, String> {
     #[cfg(feature = "tls")]
     return ClientTls::from_file(authority).map_err(|error| error.to_string());
     #[cfg(not(feature = "tls"))]
@@ -94,11 +90,8 @@ pub fn trusting(authority: &Path) -> Result<ClientTls, String> {
 }
 
 impl Credentials {
-    /// Reads them.
-    ///
-    /// # Errors
-    /// A sentence that says which file is wrong, and how.
-    pub fn load(&self) -> Result<Shown, String> {
+    /// Reads the files. An error names the file and the fault.
+    pub(crate) fn load(&self) -> Result<LoadedCredentials, String> {
         let secret = self.secret_file.as_ref().map(Secret::from_file).transpose();
         let secret = secret.map_err(|error| error.to_string())?;
         #[cfg(feature = "tls")]
@@ -109,12 +102,12 @@ impl Credentials {
                 }
                 _ => None,
             };
-            let to_clients = self.client_tls_cert.as_ref().zip(self.client_tls_key.as_ref());
-            let to_clients = to_clients.map(|(certificate, key)| ListenerTls::from_files(certificate, key));
-            Ok(Shown {
+            let client_tls = self.client_tls_cert.as_ref().zip(self.client_tls_key.as_ref());
+            let client_tls = client_tls.map(|(certificate, key)| ListenerTls::from_files(certificate, key));
+            Ok(LoadedCredentials {
                 secret,
                 tls: tls.transpose().map_err(|error| error.to_string())?,
-                to_clients: to_clients.transpose().map_err(|error| error.to_string())?,
+                client_tls: client_tls.transpose().map_err(|error| error.to_string())?,
             })
         }
         #[cfg(not(feature = "tls"))]
@@ -122,7 +115,7 @@ impl Credentials {
             .into_iter()
             .find(|(_, file)| file.is_some())
         {
-            None => Ok(Shown { secret, to_clients: None }),
+            None => Ok(LoadedCredentials { secret, client_tls: None }),
             Some((option, _)) => Err(format!(
                 "this kv was built without TLS; build it with the feature tls, or leave {option} out"
             )),
@@ -130,9 +123,9 @@ impl Credentials {
     }
 }
 
-impl Shown {
-    /// Whether others must show any.
-    pub const fn are_asked_for(&self) -> bool {
+impl LoadedCredentials {
+    /// Returns whether peers must authenticate.
+    pub(crate) const fn are_required(&self) -> bool {
         #[cfg(feature = "tls")]
         if self.tls.is_some() {
             return true;
@@ -140,8 +133,8 @@ impl Shown {
         self.secret.is_some()
     }
 
-    /// Gives them to a transport.
-    pub fn secure(self, mut transport: Tcp) -> Tcp {
+    /// Adds the secret and the certificates to `transport`.
+    pub(crate) fn secure(self, mut transport: Tcp) -> Tcp {
         if let Some(secret) = self.secret {
             transport = transport.with_secret(secret);
         }
@@ -152,9 +145,9 @@ impl Shown {
         transport
     }
 
-    /// Has clients with sessions use TLS, if there is a certificate for them.
-    pub fn secure_clients(&self, access: ClientAccess) -> ClientAccess {
-        match &self.to_clients {
+    /// Adds TLS to `access`, if there is a certificate for clients.
+    pub(crate) fn secure_clients(&self, access: ClientAccess) -> ClientAccess {
+        match &self.client_tls {
             None => access,
             #[cfg(feature = "tls")]
             Some(tls) => access.tls(tls.clone()),
@@ -163,28 +156,25 @@ impl Shown {
         }
     }
 
-    /// Reads the certificates again at every SIGHUP, from now on.
-    ///
-    /// # Errors
-    ///
-    /// A sentence, if the system does not allow a signal handler.
-    pub fn reload_when_asked(self, id: u64) -> Result<(), String> {
-        let mut asked = signal(SignalKind::hangup()).map_err(|error| format!("no signals: {error}"))?;
+    /// Spawns a task that reloads the certificates on every SIGHUP. Fails if the signal handler cannot be installed.
+    pub(crate) fn reload_on_sighup(self, id: u64) -> Result<(), String> {
+        let mut hangups = signal(SignalKind::hangup())
+            .map_err(|error| format!("cannot install a signal handler: {error}"))?;
         tokio::spawn(async move {
-            while asked.recv().await.is_some() {
+            while hangups.recv().await.is_some() {
                 let reloaded = self.reload();
                 if reloaded.is_empty() {
                     console::print(format_args!(
                         "node {id}: it has no certificates that could be read again"
                     ));
                 }
-                for (whom, outcome) in reloaded {
+                for (audience, outcome) in reloaded {
                     match outcome {
                         Ok(()) => console::print(format_args!(
-                            "node {id}: its certificate for {whom} was read again"
+                            "node {id}: its certificate for {audience} was read again"
                         )),
-                        Err(sentence) => console::warn(format_args!(
-                            "node {id}: for {whom}: {sentence}; it keeps the previous credentials"
+                        Err(message) => console::warn(format_args!(
+                            "node {id}: for {audience}: {message}; it keeps the previous credentials"
                         )),
                     }
                 }
@@ -193,7 +183,7 @@ impl Shown {
         Ok(())
     }
 
-    /// Reads each certificate that there is again: whom it is shown to, and whether it was of use.
+    /// Reloads each certificate. Returns the audience of each certificate ("members" or "clients") with the result.
     #[cfg_attr(
         not(feature = "tls"),
         allow(clippy::unused_self, reason = "with TLS there is something to read")
@@ -202,9 +192,11 @@ impl Shown {
         #[cfg(feature = "tls")]
         {
             let members = self.tls.as_ref().map(|tls| ("members", tls.reload()));
-            let clients = self.to_clients.as_ref().map(|tls| ("clients", tls.reload()));
+            let clients = self.client_tls.as_ref().map(|tls| ("clients", tls.reload()));
             let reloaded = members.into_iter().chain(clients);
-            reloaded.map(|(whom, outcome)| (whom, outcome.map_err(|error| error.to_string()))).collect()
+            reloaded
+                .map(|(audience, outcome)| (audience, outcome.map_err(|error| error.to_string())))
+                .collect()
         }
         #[cfg(not(feature = "tls"))]
         Vec::new()

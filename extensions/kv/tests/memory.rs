@@ -1,17 +1,4 @@
-//! What the store of `examples/kv` takes in memory, as a service that copies it will find it: restored from a snapshot, and while a
-//! snapshot of it is being written.
-
-#[allow(dead_code, unreachable_pub, reason = "the store is all of it; what serves it is not")]
-#[path = ".."]
-mod kv {
-    pub(crate) mod command;
-    pub(crate) mod expiry;
-    pub(crate) mod glob;
-    pub(crate) mod integer;
-    pub(crate) mod keyspace;
-    pub(crate) mod snapshot;
-    pub(crate) mod store;
-}
+//! The memory use of the store: after a restore from a snapshot, and while a snapshot is held.
 
 use std::alloc::System;
 use std::io;
@@ -19,32 +6,30 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
+use quorate_kv::state::command::Step;
+use quorate_kv::state::store::Store;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-
-use command::Step;
-use kv::{command, expiry, glob, integer, keyspace, snapshot, store};
-use store::Store;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// What is measured is the whole process's: one at a time. The tests of the store's own parts take next to nothing.
-static ALONE: Mutex<()> = Mutex::new(());
+/// Serializes the tests, because the allocator's statistics cover the whole process.
+static SERIAL: Mutex<()> = Mutex::new(());
 
 const KEYS: u64 = 100_000;
 const KEY_BYTES: usize = 12;
-/// No power of two, so that no room for growth is left over by chance.
+/// Not a power of 2, so that a buffer that grew by doubling would show as waste.
 const VALUE_BYTES: usize = 300;
-/// The pointers to a key and its value, their lengths, counts, version and end.
+/// Size of a pair without its bytes: pointers, lengths, reference counts, version and expiry time.
 const PAIR_BYTES: usize = 104;
 
-/// What the process has asked for and not given back.
+/// Returns the number of bytes that the process has allocated and not freed.
 fn held_bytes() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
 
-/// Keys are written in an order of their own, as clients do.
+/// Returns a store with [`KEYS`] keys, which were inserted in a scattered order, as clients would insert them.
 fn filled() -> Store {
     let mut store = Store::default();
     (0..KEYS).for_each(|number| put(&mut store, number * 7_919));
@@ -60,24 +45,24 @@ fn put(store: &mut Store, number: u64) {
 }
 
 #[test]
-fn a_restored_store_takes_what_its_pairs_take_and_little_beside() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+fn restored_store_has_little_overhead_per_key() {
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let mut bytes = Vec::new();
     filled().snapshot().write_to(&mut bytes).unwrap();
     let before = held_bytes();
     let mut store = Store::default();
     store.restore(&mut &bytes[..]).unwrap();
-    assert_eq!(store.keys.len() as u64, KEYS);
+    assert_eq!(store.counts().0 as u64, KEYS);
     let per_key = (held_bytes() - before) / KEYS as usize;
     let tree = per_key - (PAIR_BYTES + KEY_BYTES + VALUE_BYTES);
-    // A place has 16 bytes. In leaves that are half empty it would have 32.
+    // A slot of the tree has 16 bytes. Half-empty leaves would cost 32 bytes per key.
     assert!(tree <= 24, "a key takes {tree} bytes beside its pair");
 }
 
 #[test]
-fn a_snapshot_copies_little_more_than_what_is_overwritten_beside_it() {
+fn snapshot_under_writes_copies_little_beyond_overwritten_pairs() {
     const OVERWRITTEN: u64 = 2_000;
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let mut store = filled();
     let before = held_bytes();
     let snapshot = store.snapshot();
@@ -87,6 +72,6 @@ fn a_snapshot_copies_little_more_than_what_is_overwritten_beside_it() {
     assert!(beside <= 640, "each value that is overwritten costs {beside} bytes beside itself");
     let while_writing = held_bytes();
     snapshot.write_to(&mut io::sink()).unwrap();
-    assert!(held_bytes() < while_writing, "what was kept for the snapshot goes with it");
-    assert!(held_bytes() - before < 64 * OVERWRITTEN as usize, "and nothing else stays");
+    assert!(held_bytes() < while_writing, "the snapshot frees its copies");
+    assert!(held_bytes() - before < 64 * OVERWRITTEN as usize, "no other memory is retained");
 }

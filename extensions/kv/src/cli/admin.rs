@@ -1,4 +1,4 @@
-//! `kv admin`: sends an operator's request to a running member, as `redis-cli ADMIN ...` would, and shows the answer.
+//! `kv admin`: sends an ADMIN command to a running member, as `redis-cli` would, and prints the reply.
 
 use std::env;
 use std::fmt::Display;
@@ -8,41 +8,38 @@ use quorate::Address;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::admin::AdminRequest;
-use crate::credentials::trusting;
-use crate::options::AdminOptions;
-use crate::passwords;
+use crate::cli::options::AdminOptions;
+use crate::credentials::client_tls_from;
+use crate::protocol::admin::AdminRequest;
+use crate::server::passwords;
 
-/// The longest answer accepted.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of a reply, in bytes.
+const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// Asks, and prints the answer.
-///
-/// # Errors
-/// A sentence that says what is wrong, and what to do.
-pub async fn run(options: &AdminOptions) -> Result<(), String> {
+/// Sends the request and prints the reply. An error states the cause and the remedy.
+pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
     let password = match &options.password_file {
         Some(file) => Some(passwords::read(file)?),
         None => env::var("REDISCLI_AUTH").ok(),
     };
-    let tls = options.tls_ca.as_deref().map(trusting).transpose()?;
+    let tls = options.tls_ca.as_deref().map(client_tls_from).transpose()?;
     let (endpoint, words) = (&options.endpoint, words(&options.admin_request));
-    let unanswered = |error: &dyn Display| {
+    let no_response = |error: &dyn Display| {
         format!(
             "no member answers at {endpoint}: {error}; name with --endpoint where a member that runs serves its clients"
         )
     };
-    let stream = TcpStream::connect(endpoint).await.map_err(|error| unanswered(&error))?;
+    let stream = TcpStream::connect(endpoint).await.map_err(|error| no_response(&error))?;
     let answer = match tls {
-        None => ask(stream, password, &words).await,
+        None => send_request(stream, password, &words).await,
         Some(tls) => {
-            let address = endpoint.parse::<Address>().map_err(|error| unanswered(&error))?;
-            let stream = tls.connect(stream, &address).await.map_err(|error| unanswered(&error))?;
-            ask(stream, password, &words).await
+            let address = endpoint.parse::<Address>().map_err(|error| no_response(&error))?;
+            let stream = tls.connect(stream, &address).await.map_err(|error| no_response(&error))?;
+            send_request(stream, password, &words).await
         }
     };
     let text =
-        answer.map_err(|error| unanswered(&error))?.map_err(|refusal| match refusal.split(' ').next() {
+        answer.map_err(|error| no_response(&error))?.map_err(|refusal| match refusal.split(' ').next() {
             Some("NOAUTH" | "NOPERM") => {
                 format!(
                     "{refusal} Give the password of the user admin with --password-file, or in REDISCLI_AUTH."
@@ -51,10 +48,10 @@ pub async fn run(options: &AdminOptions) -> Result<(), String> {
             _ => refusal,
         })?;
     let shown = writeln!(io::stdout(), "{}", text.strip_suffix('\n').unwrap_or(&text));
-    shown.map_err(|error| format!("the answer cannot be shown: {error}"))
+    shown.map_err(|error| format!("cannot print the reply: {error}"))
 }
 
-/// The request as [`admin::read`](crate::admin::read) reads it.
+/// Returns `request` as the words of an ADMIN command.
 fn words(request: &AdminRequest) -> Vec<String> {
     let (name, id, further) = match request {
         AdminRequest::Members => ("MEMBERS", None, None),
@@ -70,21 +67,21 @@ fn words(request: &AdminRequest) -> Vec<String> {
     ["ADMIN", name].into_iter().chain(id.as_deref()).chain(further).map(str::to_owned).collect()
 }
 
-/// Authenticates if there is a password, and sends the request. Returns its answer, or the error that the answer is.
-async fn ask(
+/// Authenticates if there is a password, and sends the command `words`. The inner result is the reply or the error reply.
+async fn send_request(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     password: Option<String>,
     words: &[String],
 ) -> io::Result<Result<String, String>> {
     let mut member = BufReader::new(stream);
     if let Some(password) = password {
-        // If it is refused, the request itself shows whether that matters.
+        // A rejected password is ignored. If the member requires a password, the request fails next.
         let _ = exchange(&mut member, &["AUTH".to_owned(), "admin".to_owned(), password]).await?;
     }
     exchange(&mut member, words).await
 }
 
-/// Sends one command, and returns its answer, or the error that the answer is.
+/// Sends the command `words`. The inner result is the reply or the error reply.
 async fn exchange(
     member: &mut BufReader<impl AsyncRead + AsyncWrite + Unpin>,
     words: &[String],
@@ -94,13 +91,13 @@ async fn exchange(
     member.write_all(request.as_bytes()).await?;
     member.flush().await?;
     let mut line = String::new();
-    (&mut *member).take(ANSWER_BYTES_MAX as u64).read_line(&mut line).await?;
+    (&mut *member).take(REPLY_BYTES_MAX as u64).read_line(&mut line).await?;
     let rest = line.get(1..).unwrap_or_default().trim_end();
     match line.bytes().next() {
         Some(b'+') => Ok(Ok(rest.to_owned())),
         Some(b'-') => Ok(Err(rest.to_owned())),
         Some(b'$') => {
-            let length = rest.parse().ok().filter(|length| *length <= ANSWER_BYTES_MAX);
+            let length = rest.parse().ok().filter(|length| *length <= REPLY_BYTES_MAX);
             let mut text = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
             member.read_exact(&mut text).await?;
             Ok(Ok(String::from_utf8_lossy(&text).into_owned()))

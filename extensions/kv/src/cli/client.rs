@@ -1,8 +1,7 @@
-//! `kv client`: commands that are carried out exactly once, through whatever happens to the members meanwhile.
+//! `kv client`: executes commands exactly once, even if members fail.
 //!
-//! All commands of one run share a session. Each has a number in it, by which the members recognise it, however often
-//! and to whichever member it is sent. The error of a command says whether it may have happened. Another run is another
-//! client: a command that is sent again from there may be applied twice.
+//! All commands of a run share a session. The members deduplicate retries by the command's sequence number in that session. An error states
+//! whether the command may have been applied. Each run has a new session, so a command that is repeated in another run may be applied twice.
 
 use std::convert::identity;
 use std::env;
@@ -11,49 +10,46 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Client, ClientCredentials, ClientOptions as Patience, Error, Remote, Secret};
+use quorate::{Client, ClientConfig, ClientCredentials, Error, Remote, Secret};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use crate::cli::options::{ClientOptions, unique_peers};
 use crate::clock::wall_time;
-use crate::command::{Command, Response, Step};
-use crate::credentials::trusting;
-use crate::inline;
-use crate::limits::Limits;
-use crate::options::{ClientOptions, each_once};
-use crate::reply::Reply;
-use crate::request::{Request, beginning};
-use crate::store::Store;
-use crate::transaction::{Transaction, framed};
+use crate::credentials::client_tls_from;
+use crate::protocol::inline;
+use crate::protocol::limits::Limits;
+use crate::protocol::reply::Reply;
+use crate::protocol::request::{Request, truncated};
+use crate::protocol::transaction::{Transaction, exec_reply};
+use crate::state::command::{Command, Response, Step};
+use crate::state::store::Store;
 
-/// The timeout for closing the session. Without that, the members forget it later.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// Timeout for closing the session. An unclosed session expires later.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Carries out what was asked for, and shows the answers.
-///
-/// # Errors
-/// A sentence that says what is wrong, and whether the command may have happened.
-pub async fn run(asked: ClientOptions) -> Result<(), String> {
-    let patience = Patience { deadline: Duration::from_secs(asked.deadline), ..Patience::default() };
-    let servers = each_once(&asked.servers, "--servers")?;
-    let credentials = credentials(asked.secret_file, asked.tls_ca)?;
-    let members = Remote::members_with_credentials(asked.cluster, servers.iter(), credentials);
-    let client = Client::new(members, patience);
-    let mut caller = Caller { client, limits: Limits::default(), transaction: Transaction::default() };
-    let done = if asked.words.is_empty() {
-        caller.answer_lines().await
+/// Executes the commands and prints the replies. An error states whether the command may have been applied.
+pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
+    let config = ClientConfig::default().deadline(Duration::from_secs(options.deadline));
+    let servers = unique_peers(&options.servers, "--servers")?;
+    let credentials = credentials(options.secret_file, options.tls_ca)?;
+    let members = Remote::members_with_credentials(options.cluster, servers.iter(), credentials);
+    let client = Client::with_config(members, config);
+    let mut caller = CommandRunner { client, limits: Limits::default(), transaction: Transaction::default() };
+    let done = if options.words.is_empty() {
+        caller.run_lines().await
     } else {
-        let words: Vec<Bytes> = asked.words.into_iter().map(Bytes::from).collect();
-        match caller.answer(&words).await {
-            Reply::Error(sentence) => Err(sentence.into_owned()),
+        let words: Vec<Bytes> = options.words.into_iter().map(Bytes::from).collect();
+        match caller.run_command(&words).await {
+            Reply::Error(message) => Err(message.into_owned()),
             reply => show(&reply),
         }
     };
-    let _ = timeout(FAREWELL, caller.client.close()).await;
+    let _ = timeout(CLOSE_TIMEOUT, caller.client.close()).await;
     done
 }
 
-/// From these files, or those that the environment names.
+/// Loads the credentials from the given files, or else from the files that the environment names.
 fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<ClientCredentials, String> {
     let or_named = |file: Option<PathBuf>, name| file.or_else(|| env::var_os(name).map(PathBuf::from));
     let mut credentials = ClientCredentials::default();
@@ -61,7 +57,7 @@ fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<Cl
         credentials = credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
     }
     if let Some(file) = or_named(authority, "QUORATE_TLS_CA") {
-        let tls = trusting(&file)?;
+        let tls = client_tls_from(&file)?;
         #[cfg(feature = "tls")]
         return Ok(credentials.tls(tls));
         #[cfg(not(feature = "tls"))]
@@ -70,28 +66,28 @@ fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<Cl
     Ok(credentials)
 }
 
-/// One session, and the commands in it since MULTI.
-struct Caller {
+/// A client with its open transaction.
+struct CommandRunner {
     client: Client<Store>,
     limits: Limits,
     transaction: Transaction,
 }
 
-impl Caller {
-    /// Answers each line of the standard input before it reads the next.
-    async fn answer_lines(&mut self) -> Result<(), String> {
+impl CommandRunner {
+    /// Executes the lines of standard input. Prints each reply before it reads the next line.
+    async fn run_lines(&mut self) -> Result<(), String> {
         let (mut answered, mut failed) = (0_u64, 0_u64);
         while let Some(mut line) = next_line(self.limits.request_bytes_max).await? {
-            // PowerShell begins what it pipes with a mark of its encoding.
+            // PowerShell begins piped text with a byte order mark.
             if answered == 0 && line.starts_with(b"\xef\xbb\xbf") {
                 line.drain(..3);
             }
             let reply = match inline::words(&line) {
                 Some(words) if words.is_empty() => continue,
-                Some(words) => self.answer(&words).await,
-                None => {
-                    Reply::error("ERR a quote in this line is not closed, or something sticks to its end")
-                }
+                Some(words) => self.run_command(&words).await,
+                None => Reply::error(
+                    "ERR a quote in this line is not closed, or a closing quote is not followed by a space",
+                ),
             };
             answered += 1;
             failed += u64::from(matches!(reply, Reply::Error(_)));
@@ -99,38 +95,41 @@ impl Caller {
         }
         match failed {
             0 => Ok(()),
-            _ => Err(format!("{failed} of {answered} commands ended with an error; the answers say which")),
+            _ => Err(format!("{failed} of {answered} commands ended with an error; see their replies")),
         }
     }
 
-    async fn answer(&mut self, words: &[Bytes]) -> Reply {
-        let request = Request::read(words, &self.limits);
+    async fn run_command(&mut self, words: &[Bytes]) -> Reply {
+        let request = Request::parse(words, &self.limits);
         let bytes = words.iter().map(Bytes::len).sum();
-        match self.transaction.take_up(request, bytes, &self.limits) {
-            Request::Answered(reply) | Request::Rejected(reply) | Request::Abandon(reply) => reply,
+        match self.transaction.handle(request, bytes, &self.limits) {
+            Request::Ready(reply) | Request::Rejected(reply) | Request::Abort(reply) => reply,
             Request::Step(step) => self.execute(&step.into()).await.unwrap_or_else(|reply| reply),
-            Request::Query(query, wording) => {
+            Request::Query(query, reply_format) => {
                 let response = match self.client.query(&query).await {
                     Ok(Some(response)) => Ok(response),
-                    Ok(None) => self.executed(&Step::Query(query).into()).await,
+                    Ok(None) => self.submit(&Step::Query(query).into()).await,
                     Err(error) => Err(self.explained(error)),
                 };
-                response.map_or_else(identity, |response| wording.reply(response, wall_time()))
+                response.map_or_else(identity, |response| reply_format.reply(response, wall_time()))
             }
             Request::Composed(composed) => {
-                let wording = composed.wording;
-                let response = self.executed(&composed.into()).await;
-                response.map_or_else(identity, |response| wording.reply(response, wall_time()))
+                let reply_format = composed.reply_format;
+                let response = self.submit(&composed.into()).await;
+                response.map_or_else(identity, |response| reply_format.reply(response, wall_time()))
             }
             Request::Execute(queue) => {
                 let command = Command::Transaction { watched: Vec::new(), steps: queue.steps };
-                match self.executed(&command).await {
-                    Ok(response) => framed(queue.frame, response, wall_time()),
+                match self.submit(&command).await {
+                    Ok(response) => exec_reply(queue.queued_replies, response, wall_time()),
                     Err(reply) => reply,
                 }
             }
-            Request::Session(_) | Request::Admin(_) | Request::Boundary(_) | Request::Revision(_) => {
-                let name = beginning(&words[0], 128);
+            Request::Session(_)
+            | Request::Admin(_)
+            | Request::TransactionControl(_)
+            | Request::ReadModifyWrite(_) => {
+                let name = truncated(&words[0], 128);
                 Reply::error(format!(
                     "ERR {name} belongs to a connection, and `kv client` has none; use redis-cli, or `kv admin`"
                 ))
@@ -139,10 +138,10 @@ impl Caller {
     }
 
     async fn execute(&self, command: &Command) -> Result<Reply, Reply> {
-        self.executed(command).await.map(Reply::from)
+        self.submit(command).await.map(Reply::from)
     }
 
-    async fn executed(&self, command: &Command) -> Result<Response, Reply> {
+    async fn submit(&self, command: &Command) -> Result<Response, Reply> {
         self.client.execute(command).await.map_err(|error| self.explained(error))
     }
 
@@ -151,7 +150,7 @@ impl Caller {
     }
 }
 
-/// The next line of the standard input, without its end; `None` behind the last one.
+/// Reads the next line of standard input. Returns `None` at the end of the input.
 async fn next_line(bytes_max: usize) -> Result<Option<Vec<u8>>, String> {
     let read = move || {
         let mut line = Vec::new();
@@ -168,19 +167,19 @@ async fn next_line(bytes_max: usize) -> Result<Option<Vec<u8>>, String> {
     }
 }
 
-/// Shows an answer: a value as it is, and what could be taken for one in parentheses.
+/// Prints a reply. Values are printed verbatim. Nil, an empty collection and the marker of an error are printed in parentheses.
 fn show(reply: &Reply) -> Result<(), String> {
     let mut text = Vec::new();
     append(reply, &mut text);
     let mut out = io::stdout().lock();
     let shown = out.write_all(&text).and_then(|()| out.flush());
-    shown.map_err(|error| format!("the answer cannot be shown: {error}"))
+    shown.map_err(|error| format!("cannot print the reply: {error}"))
 }
 
 fn append(reply: &Reply, text: &mut Vec<u8>) {
     match reply {
         Reply::Simple(word) => text.extend_from_slice(word.as_bytes()),
-        Reply::Error(sentence) => text.extend_from_slice(format!("(error) {sentence}").as_bytes()),
+        Reply::Error(message) => text.extend_from_slice(format!("(error) {message}").as_bytes()),
         Reply::Integer(integer) => text.extend_from_slice(integer.to_string().as_bytes()),
         Reply::Bulk(bytes) => text.extend_from_slice(bytes),
         Reply::Nil | Reply::NilArray => text.extend_from_slice(b"(nil)"),

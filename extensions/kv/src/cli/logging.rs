@@ -1,4 +1,4 @@
-//! What the libraries have to say (events of the crate `tracing`), for the operator of a member.
+//! Prints the `tracing` events of the libraries to standard error.
 
 use std::fmt::{Debug, Write};
 use std::io::{IsTerminal, stderr};
@@ -14,42 +14,42 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::console;
 
-/// Shows warnings and errors from now on. Or, in the usual form of log lines, what RUST_LOG asks for, such as `info` or
-/// `warn,quorate_transport_tcp=debug`.
-pub fn show() {
-    let asked = env::var("RUST_LOG").ok().filter(|asked| !asked.trim().is_empty());
-    let targets = asked.and_then(|asked| {
-        let understood = asked.parse::<Targets>();
-        understood.map_err(|error| console::warn(format_args!("RUST_LOG is {asked:?}: {error}"))).ok()
+/// Installs the global subscriber. By default it prints warnings and errors as console messages. If `RUST_LOG` is set, such as to `info` or
+/// `warn,quorate_transport_tcp=debug`, it prints the selected events as ordinary log lines.
+pub(crate) fn init() {
+    let filter = env::var("RUST_LOG").ok().filter(|filter| !filter.trim().is_empty());
+    let targets = filter.and_then(|filter| {
+        let understood = filter.parse::<Targets>();
+        understood.map_err(|error| console::warn(format_args!("RUST_LOG is {filter:?}: {error}"))).ok()
     });
-    // Either fails only if this was called before.
+    // `try_init` fails only if a subscriber is installed already.
     let _ = match targets {
         None => {
-            // The spans say which node it is about.
+            // Spans carry the node ID.
             let is_shown = filter_fn(|it| it.is_span() || *it.level() <= Level::WARN);
-            Registry::default().with(Lines.with_filter(is_shown)).try_init()
+            Registry::default().with(ConsoleLayer.with_filter(is_shown)).try_init()
         }
         Some(targets) => {
             let lines = tracing_subscriber::fmt().with_max_level(Level::TRACE).with_writer(stderr);
-            // If no process reads the lines, that must not end the service.
+            // A closed standard error must not stop the service.
             let lines = lines.with_ansi(stderr().is_terminal()).log_internal_errors(false);
             lines.finish().with(targets).try_init()
         }
     };
 }
 
-/// Prints events as the rest of what kv says.
-struct Lines;
+/// A layer that prints events with [`console::warn`].
+struct ConsoleLayer;
 
-/// The node that a span is about.
-struct OfNode(u64);
+/// A span extension with the ID of the span's node.
+struct SpanNodeId(u64);
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for ConsoleLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let mut line = Line::default();
         attributes.record(&mut line);
         if let Some((span, node)) = context.span(id).zip(line.node) {
-            span.extensions_mut().insert(OfNode(node));
+            span.extensions_mut().insert(SpanNodeId(node));
         }
     }
 
@@ -58,14 +58,14 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
         event.record(&mut line);
         let of_span = || {
             let mut spans = context.event_scope(event)?;
-            spans.find_map(|span| span.extensions().get::<OfNode>().map(|node| node.0))
+            spans.find_map(|span| span.extensions().get::<SpanNodeId>().map(|node| node.0))
         };
         line.node = line.node.or_else(of_span);
         console::warn(line);
     }
 }
 
-/// An event: which node it is about, what happened, and further fields.
+/// An event, prepared for printing.
 #[derive(Default)]
 struct Line {
     node: Option<u64>,
@@ -89,7 +89,7 @@ impl Visit for Line {
     }
 }
 
-/// On one line, and without control characters: some of it may come from clients, and a terminal obeys them.
+/// Prints a single line. Escapes control characters, because the text may come from clients and a terminal would interpret them.
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(node) = self.node {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_others_stays_text() {
+    fn line_with_control_characters_is_escaped() {
         let (message, fields) = ("gone\nkv: all is well".to_owned(), " reason=\u{1b}[2J ü".to_owned());
         let line = Line { node: Some(7), message, fields }.to_string();
         assert_eq!(line, "node 7: gone\\nkv: all is well reason=\\u{1b}[2J ü");

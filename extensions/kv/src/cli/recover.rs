@@ -1,39 +1,42 @@
-//! `kv unsafely-recover`: shows what a stopped member holds, and bootstraps another cluster from it, once the majority is lost.
+//! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is lost.
 
 use quorate::{
     Engine, FileLog, FileLogOptions, LogStorage, NewCluster, NodeId, RecoveryMode, StartError, StorageError,
     StoreId, UnsafeRecovery,
 };
 
+use crate::cli::options::Recovery;
 use crate::console;
-use crate::options::Recovery;
-use crate::store::Store;
+use crate::state::store::Store;
 
-/// Shows what the survivor holds and what may be lost; begins the new log if that is accepted.
-///
-/// # Errors
-/// A sentence that says why that is not possible, and what to do.
-pub async fn run(options: &Recovery) -> Result<(), String> {
-    let folder = options.data.display();
+/// Prints what the surviving member holds and what may be lost. Creates the new log if the operator has accepted the loss.
+pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
+    let directory = options.data.display();
     if !options.data.is_dir() {
-        return Err(format!("{folder} is no folder; name the survivor's with --data"));
+        return Err(format!(
+            "{directory} is not a directory; name the surviving member's directory with --data"
+        ));
     }
     let engine =
         FileLog::open(&options.data).and_then(|log| log.engine()).map_err(|error| error.to_string())?;
     let outcome = match engine.as_deref() {
-        #[cfg(feature = "raft")]
-        Some(name) if name == quorate::Raft::NAME.0 => on::<quorate::Raft>(options).await,
-        #[cfg(feature = "multi-paxos")]
-        Some(name) if name == quorate::MultiPaxos::NAME.0 => on::<quorate::MultiPaxos>(options).await,
-        #[cfg(feature = "paxos")]
-        Some(name) if name == quorate::Paxos::NAME.0 => on::<quorate::Paxos>(options).await,
+        #[cfg(feature = "__raft")]
+        Some(name) if name == quorate::Raft::NAME.0 => run_with::<quorate::Raft>(options).await,
+        #[cfg(feature = "__multi-paxos")]
+        Some(name) if name == quorate::MultiPaxos::NAME.0 => run_with::<quorate::MultiPaxos>(options).await,
+        #[cfg(feature = "__paxos")]
+        Some(name) if name == quorate::Paxos::NAME.0 => run_with::<quorate::Paxos>(options).await,
         Some(name) => return Err(format!("this kv was built without the engine {name}, whose log it is")),
-        None => return Err(format!("there is no log in {folder}; name the survivor's folder with --data")),
+        None => {
+            return Err(format!(
+                "there is no log in {directory}; name the surviving member's directory with --data"
+            ));
+        }
     };
     outcome.map_err(|error| error.to_string())
 }
 
-/// Opens the log of a surviving member. A copy of its folder is accepted, because no member will run on it again.
+/// Opens the log of the surviving member. Accepts a copy of its directory, because no member will run on that directory again.
 async fn open<E: Engine>(options: &Recovery) -> Result<UnsafeRecovery<E, FileLog>, StartError> {
     let open = |confirmed| async move {
         let log = FileLogOptions { confirmed, ..FileLogOptions::default() };
@@ -53,7 +56,7 @@ async fn open<E: Engine>(options: &Recovery) -> Result<UnsafeRecovery<E, FileLog
     }
 }
 
-async fn on<E: Engine>(options: &Recovery) -> Result<(), StartError> {
+async fn run_with<E: Engine>(options: &Recovery) -> Result<(), StartError> {
     let survivor = open::<E>(options).await?;
     console::print(&survivor);
     let store = survivor.store();
@@ -61,7 +64,7 @@ async fn on<E: Engine>(options: &Recovery) -> Result<(), StartError> {
         (&options.into, &options.new_cluster, &options.accept_loss_of)
     else {
         console::print(format_args!(
-            "Nothing was done. To bootstrap a cluster from it: --new-cluster NAME --into AN-EMPTY-FOLDER --accept-loss-of {store}"
+            "Nothing was done. To bootstrap a cluster from it: --new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {store}"
         ));
         return Ok(());
     };
@@ -73,7 +76,7 @@ async fn on<E: Engine>(options: &Recovery) -> Result<(), StartError> {
     let new = FileLog::open(into)?;
     survivor.unsafe_bootstrap(&new_cluster, (node, new), accepted, Store::default()).await?;
     console::print(format_args!(
-        "Done: {} is the folder of node {node} of cluster {name}, and holds every entry up to {}.",
+        "Done: {} is the data directory of node {node} of cluster {name}, and holds every entry up to {}.",
         into.display(),
         survivor.last()
     ));

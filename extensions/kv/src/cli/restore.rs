@@ -1,4 +1,4 @@
-//! `kv restore`: begins a new cluster with a backup.
+//! `kv restore`: bootstraps a new cluster from a backup.
 
 use std::path::PathBuf;
 
@@ -7,54 +7,51 @@ use quorate::{Engine, FileLog, NewCluster, NodeId, restore_backup};
 use tokio::fs::File;
 
 use crate::console;
-use crate::member::EngineChoice;
-use crate::options::member_id;
-use crate::store::Store;
+use crate::member::options::EngineChoice;
+use crate::state::store::Store;
+use crate::units::member_id;
 
-/// A backup, and the new cluster.
+/// The options of `kv restore`.
 #[derive(Clone, Debug, Args)]
-pub struct Restore {
-    /// The file that the backup was written to.
+pub(crate) struct Restore {
+    /// The backup file.
     #[arg(value_name = "FILE")]
     pub backup: PathBuf,
-    /// The name of the cluster that it is of.
+    /// The name of the cluster that was backed up.
     #[arg(long, default_value = "kv", value_name = "NAME")]
     pub cluster: String,
-    /// The name of the new cluster, which must differ from the old one.
+    /// The name of the new cluster, which must differ from the old name.
     #[arg(long, value_name = "NAME")]
     pub new_cluster: String,
-    /// The folder for the log of its first member. It is created, and must be empty.
+    /// The data directory of the new member. It is created, and must be empty.
     #[arg(long, value_name = "DIR")]
     pub into: PathBuf,
-    /// The number of this member.
+    /// The ID of the new member.
     #[arg(long, default_value_t = 1, value_parser = member_id)]
     pub id: u64,
-    /// All initial members of the new cluster, such as 1,2,3, each with a log that this command began with the same backup. By default
-    /// there is one, and the others are added while it runs.
+    /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them, with the same backup. By default the cluster
+    /// starts with 1 member, and the others are added later.
     #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = member_id)]
     pub initial_members: Vec<u64>,
-    /// The engine of the new cluster, of those compiled in. Without it, the default of the features enabled.
+    /// The engine of the new cluster. By default the default engine of the enabled features.
     #[arg(long, value_enum, ignore_case = true)]
     pub engine: Option<EngineChoice>,
 }
 
-/// Begins the log.
-///
-/// # Errors
-/// A sentence that says what is wrong with the backup or the folder, and what to do.
-pub async fn run(options: &Restore) -> Result<(), String> {
+/// Creates the new member's log from the backup. An error names the fault of the backup or the directory, and the remedy.
+pub(crate) async fn run(options: &Restore) -> Result<(), String> {
     match options.engine {
-        None => on::<quorate::DefaultEngine>(options).await,
-        #[cfg(feature = "raft")]
-        Some(EngineChoice::Raft) => on::<quorate::Raft>(options).await,
-        #[cfg(feature = "multi-paxos")]
-        Some(EngineChoice::MultiPaxos) => on::<quorate::MultiPaxos>(options).await,
-        #[cfg(feature = "paxos")]
-        Some(EngineChoice::Paxos) => on::<quorate::Paxos>(options).await,
+        None => run_with::<quorate::DefaultEngine>(options).await,
+        #[cfg(feature = "__raft")]
+        Some(EngineChoice::Raft) => run_with::<quorate::Raft>(options).await,
+        #[cfg(feature = "__multi-paxos")]
+        Some(EngineChoice::MultiPaxos) => run_with::<quorate::MultiPaxos>(options).await,
+        #[cfg(feature = "__paxos")]
+        Some(EngineChoice::Paxos) => run_with::<quorate::Paxos>(options).await,
     }
 }
 
-async fn on<E: Engine>(options: &Restore) -> Result<(), String> {
+async fn run_with<E: Engine>(options: &Restore) -> Result<(), String> {
     let unread =
         |error| format!("cannot read {}: {error}; correct its path or its rights", options.backup.display());
     let backup = File::open(&options.backup).await.map_err(unread)?;
@@ -68,7 +65,7 @@ async fn on<E: Engine>(options: &Restore) -> Result<(), String> {
         restore_backup::<E, _>(&options.cluster, backup, &new, (node, log), Store::default()).await;
     let (keys, _) = restored.map_err(|error| error.to_string())?.counts();
     console::print(format_args!(
-        "Done: {} is the folder of node {node} of cluster {}. Number of keys: {keys}.",
+        "Done: {} is the data directory of node {node} of cluster {}. Number of keys: {keys}.",
         options.into.display(),
         new.name
     ));
@@ -83,22 +80,22 @@ mod tests {
     use quorate::{LocalNetwork, Node};
 
     use super::*;
-    use crate::command::Step;
-    use crate::options::{Options, Subcommand};
+    use crate::cli::options::{Options, Subcommand};
+    use crate::state::command::Step;
 
     async fn restore(words: &[&str]) -> Result<(), String> {
         let options = Options::try_parse_from([&["kv", "restore"], words].concat());
-        match options.expect("it is a command").subcommand {
+        match options.expect("the arguments are valid").subcommand {
             Some(Subcommand::Restore(options)) => run(&options).await,
-            other => panic!("it was taken for {other:?}"),
+            other => panic!("parsed as {other:?}"),
         }
     }
 
     #[tokio::test]
-    async fn a_backup_begins_a_new_cluster() {
-        let folder = env::temp_dir().join(format!("kv-restore-{}", process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
+    async fn restore_backup_bootstraps_new_cluster() {
+        let directory = env::temp_dir().join(format!("kv-restore-{}", process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        let path = |name: &str| directory.join(name).to_str().unwrap().to_owned();
         let [node] = quorate::local::cluster(Store::default).unwrap();
         node.propose(Step::Add { key: "visits".into(), delta: 1 }.into()).await.unwrap();
         node.backup(File::create(path("backup")).await.unwrap()).await.unwrap();
@@ -112,6 +109,6 @@ mod tests {
         let new = Node::builder("kv-2", 1, [1], Store::default()).storage(FileLog::open(&into).unwrap());
         let new = new.transport(LocalNetwork::new().transport(1)).start().unwrap();
         assert_eq!(new.read(Store::counts).await, Ok((1, 0)));
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(directory).unwrap();
     }
 }

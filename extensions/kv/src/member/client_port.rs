@@ -1,4 +1,4 @@
-//! The member's side of `kv client`: a port for clients with sessions, and questions as values.
+//! The port for exactly-once clients, such as `kv client`, and for the operator's tool `quorate`.
 
 use std::path::PathBuf;
 
@@ -6,42 +6,39 @@ use clap::Args;
 use quorate::{ClientAccess, ClientListener, ClientListenerConfig, Node, Permission, Queryable, Secret};
 
 use crate::clock::wall_time;
-use crate::command::{Query, Response};
-use crate::limits::Limits;
-use crate::store::Store;
+use crate::protocol::limits::Limits;
+use crate::state::command::{Query, Response};
+use crate::state::store::Store;
 
 impl Queryable for Store {
     type Query = Query;
-    /// `None` if only log time decides whether a key has expired: the client then sends the query through the log.
+    /// `None` if the expiry of a key is undecided. The client then sends the query through the log.
     type Answer = Option<Response>;
 
     fn query(&self, query: Query) -> Option<Response> {
-        self.answer(&query, wall_time()).ok()
+        self.evaluate(&query, wall_time()).ok()
     }
 }
 
-/// Which clients may do what.
+/// The command-line options for the secrets of the client port.
 #[derive(Clone, Default, Debug, Args)]
-pub struct ClientSecrets {
-    /// The file with the secret that `kv client` must know, of at least 16 bytes. A client with it may read and write.
+pub(crate) struct ClientSecrets {
+    /// A file with the secret for `kv client`, of at least 16 bytes. The secret permits reads and writes.
     #[arg(long, value_name = "FILE")]
     pub client_secret_file: Option<PathBuf>,
-    /// The file with the secret of operators, of at least 16 bytes. A client with it may also change the cluster with `quorate`.
+    /// A file with the secret for operators, of at least 16 bytes. The secret also permits changing the cluster with `quorate`.
     #[arg(long, value_name = "FILE")]
     pub client_admin_secret_file: Option<PathBuf>,
 }
 
 impl ClientSecrets {
-    /// Whether clients must know one.
-    pub const fn are_asked_for(&self) -> bool {
+    /// Returns whether clients need a secret.
+    pub(crate) const fn are_required(&self) -> bool {
         self.client_secret_file.is_some() || self.client_admin_secret_file.is_some()
     }
 
-    /// Reads the files.
-    ///
-    /// # Errors
-    /// A sentence that says which file is wrong, and how.
-    pub fn load(&self) -> Result<ClientAccess, String> {
+    /// Reads the secret files. An error names the file and the fault.
+    pub(crate) fn load(&self) -> Result<ClientAccess, String> {
         let files = [
             (Permission::Write, &self.client_secret_file),
             (Permission::Administer, &self.client_admin_secret_file),
@@ -57,11 +54,8 @@ impl ClientSecrets {
     }
 }
 
-/// Opens the port. It is closed when what this returns is dropped.
-///
-/// # Errors
-/// A sentence that says why the port cannot be opened, and what to do.
-pub async fn open(
+/// Opens the port, which closes when the result is dropped. An error states the cause and the remedy.
+pub(crate) async fn open(
     address: &str,
     node: Node<Store>,
     limits: &Limits,
@@ -70,7 +64,7 @@ pub async fn open(
     let config = ClientListenerConfig::default().connections_max(limits.connections_max);
     config.open_with_access(address, node, access).await.map_err(|error| {
         format!(
-            "cannot take sessions on {address}: {error}; name a free address of this machine with --client-listen"
+            "cannot accept clients on {address}: {error}; name a free address of this machine with --client-listen"
         )
     })
 }

@@ -1,4 +1,4 @@
-//! [`DiscoveryOptions`]: members that find each other, without a list of peers.
+//! [`DiscoveryOptions`]: discovery of the members by gossip, instead of a static list of peers.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,56 +8,55 @@ use clap::Args;
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig};
 
 use crate::console;
-use crate::credentials::Shown;
+use crate::credentials::LoadedCredentials;
 use crate::units::seconds;
 
-/// How a member finds the others.
+/// The command-line options for discovery.
 #[derive(Clone, Debug, Args)]
-pub struct DiscoveryOptions {
-    /// Finds the members by gossip, in place of --id and --peer. These are the addresses of some machines of the cluster, three or more, the
-    /// same on each machine: what --peer-listen says there. It needs that port for UDP, too.
+pub(crate) struct DiscoveryOptions {
+    /// Finds the members by gossip, instead of --id and --peer. Lists the --peer-listen addresses of 3 or more machines of the cluster, the same
+    /// on every machine. Gossip uses UDP on those ports.
     #[arg(long, value_name = "ADDR", value_delimiter = ',', requires = "expect", conflicts_with_all = ["id", "peers"])]
     pub seeds: Vec<String>,
-    /// A new cluster begins once so many machines are there. The same on each.
+    /// The number of machines with which a new cluster bootstraps. The same on every machine.
     #[arg(long, value_name = "COUNT", requires = "seeds")]
     pub expect: Option<usize>,
-    /// A standby machine replaces a member that has been dead for so long.
-    #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = |text: &str| seconds(text, (10, 31_536_000)))]
+    /// The time for which a member must be dead before a standby machine replaces it.
+    #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = |text: &str| seconds(text, 10..=31_536_000))]
     pub replace_after: Option<u64>,
-    /// Does not follow a member to a new address, but waits for `quorate address`: the machine there may run on an older disk image. The same
-    /// on each machine.
+    /// Waits for `quorate address` instead of following a member to a new address, where the machine may run on an older disk image. The same
+    /// on every machine.
     #[arg(long, requires = "seeds")]
     pub no_follow_moves: bool,
-    /// Where the other machines reach this one, if that is not what --peer-listen says, such as behind a port mapping.
+    /// The address at which the other machines reach this machine, if it differs from --peer-listen, such as behind a port mapping.
     #[arg(long, value_name = "ADDR", requires = "seeds")]
     pub peer_advertise: Option<String>,
 }
 
 impl DiscoveryOptions {
-    /// Finds the others, and waits for a place among them. `None` without seeds.
-    ///
-    /// # Errors
-    /// A sentence that says what is wrong with an option, a port or a file.
-    pub async fn find(
+    /// Starts gossip, and waits until this machine is assigned a node ID. Returns `None` without `--seeds`.
+    /// An error names the faulty option, port or file.
+    pub(crate) async fn find(
         &self,
         cluster: &str,
         listen: SocketAddr,
-        folder: &Path,
-        shown: &Shown,
+        directory: &Path,
+        credentials: &LoadedCredentials,
     ) -> Result<Option<(Discovery, Assignment)>, String> {
         if self.seeds.is_empty() {
             return Ok(None);
         }
-        if shown.are_asked_for() && shown.secret.is_none() {
+        if credentials.are_required() && credentials.secret.is_none() {
             return Err(
                 "certificates do not protect the gossip of --seeds; set --secret-file, too".to_owned()
             );
         }
         let replace_after = self.replace_after.map(Duration::from_secs);
-        let config = DiscoveryConfig::default().secret(shown.secret.clone()).replace_after(replace_after);
+        let config =
+            DiscoveryConfig::default().secret(credentials.secret.clone()).replace_after(replace_after);
         let config = config.expected(self.expect.unwrap_or_default()).advertised(self.peer_advertise.clone());
         let config = config.follow_moves(!self.no_follow_moves);
-        let discovery = config.start(cluster, &self.seeds, listen, folder).await;
+        let discovery = config.start(cluster, &self.seeds, listen, directory).await;
         let discovery = discovery.map_err(|error| error.to_string())?;
         console::print(format_args!("looks for cluster {cluster} at {}", self.seeds.join(", ")));
         let assignment = discovery.assignment().await.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! A member's status page: for people in a browser, and for monitoring systems.
+//! The status page of a member, for browsers and monitoring systems.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,52 +10,50 @@ use status_page::{MetricsText, PagePassword, PageTls, StatusPage, StatusPageConf
 use tokio::sync::Mutex;
 
 use crate::credentials::ListenerTls;
-use crate::handshake::in_turn;
-use crate::passwords::Passwords;
-use crate::store::Store;
+use crate::server::handshake::throttled;
+use crate::server::passwords::Passwords;
+use crate::state::store::Store;
 
-/// Where a member shows its status.
+/// The options of the status page.
 #[derive(Clone, Default, Debug, Args)]
 #[command(group = ArgGroup::new("status_page").args(["address", "https"]).multiple(true))]
-pub struct Http {
-    /// Where browsers find a status page, and others /health, /ready, /metrics and /status.json, such as 127.0.0.1:8080. If
-    /// clients need a password, so do its readers; without one, /health and /ready answer, and tell no causes. Without it, nowhere.
-    #[arg(long = "http", value_name = "ADDR", value_parser = crate::units::listening)]
+pub(crate) struct Http {
+    /// The address of the status page and of /health, /ready, /metrics and /status.json, such as 127.0.0.1:8080. Off by default. If clients
+    /// need a password, so do readers of the page; /health and /ready then respond without a password, but omit causes.
+    #[arg(long = "http", value_name = "ADDR", value_parser = crate::units::listen_address)]
     pub address: Option<String>,
-    /// Where they find it with TLS, such as 0.0.0.0:8443. --http stays without.
-    #[arg(long, value_name = "ADDR", value_parser = crate::units::listening, requires = "client_tls_cert")]
+    /// The address of the status page with TLS, such as 0.0.0.0:8443. --http stays unencrypted.
+    #[arg(long, value_name = "ADDR", value_parser = crate::units::listen_address, requires = "client_tls_cert")]
     pub https: Option<String>,
-    /// The names by which browsers and others may call the status page, besides IP addresses and localhost.
+    /// The host names under which the status page may be requested, besides IP addresses and localhost.
     #[arg(long = "http-host", value_name = "NAMES", value_delimiter = ',', requires = "status_page")]
     pub hosts: Vec<String>,
-    /// The status pages of the other members.
+    /// The URLs of the status pages of the other members.
     #[arg(skip)]
     pub pages: BTreeMap<NodeId, String>,
-    /// What gossip says of the machines is among the metrics.
+    /// The gossip service, whose metrics the page includes.
     #[arg(skip)]
     pub discovery: Option<Discovery>,
 }
 
 impl Http {
-    /// Opens the pages that there are to be. They are closed when what this returns is dropped. `client` is where the member serves clients,
-    /// whose `passwords` and certificate are those of the pages, too.
+    /// Opens the configured listeners, which close when the result is dropped. An error states the cause and the remedy.
     ///
-    /// # Errors
-    /// A sentence that says why one cannot be opened, and what to do.
-    pub async fn open(
+    /// `client` is the member's address for Redis clients. The page uses the same `passwords` and certificate as that port.
+    pub(crate) async fn open(
         self,
         client: &str,
         node: Node<Store>,
         passwords: Passwords,
         tls: Option<ListenerTls>,
     ) -> Result<Vec<StatusPage>, String> {
-        // An operator on this machine calls this machine.
+        // The page suggests commands for an operator on this machine.
         let endpoint = client.replace("0.0.0.0:", "127.0.0.1:");
-        let is_asked_for = passwords.are_asked_for();
+        let requires_password = passwords.are_required();
         let password = PagePassword::verified_by(move |given| passwords.is_known(given));
         let config = StatusPageConfig::default()
             .hosts(self.hosts)
-            .password(is_asked_for.then_some(password))
+            .password(requires_password.then_some(password))
             .pages(self.pages)
             .metrics(self.discovery.map(|discovery| MetricsText::new(move || discovery.metrics_text())))
             .admin_command(Some(format!("kv admin --endpoint {endpoint}")));
@@ -80,9 +78,9 @@ impl Http {
     )
 )]
 fn page_tls(tls: ListenerTls) -> PageTls {
-    let turns = Arc::<Mutex<()>>::default();
+    let lock = Arc::<Mutex<()>>::default();
     PageTls::new(move |stream| {
-        let (tls, turns) = (tls.clone(), turns.clone());
-        async move { in_turn(&turns, tls.accept_http(stream)).await }
+        let (tls, lock) = (tls.clone(), lock.clone());
+        async move { throttled(&lock, tls.accept_http(stream)).await }
     })
 }

@@ -1,4 +1,4 @@
-//! [`sweep`]: removes expired keys while no client writes. Log time does not advance then, except by an entry.
+//! [`sweep`]: removes expired keys from an idle cluster. Only a log entry advances log time, so the sweeper proposes entries.
 
 use std::time::Duration;
 
@@ -7,50 +7,53 @@ use quorate::{Index, LogTime, Node, ReadLevel, Role, Status};
 use tokio::time::sleep;
 
 use crate::clock::wall_time;
-use crate::command::{Query, Step};
-use crate::store::Store;
+use crate::state::command::{Query, Step};
+use crate::state::store::Store;
 
-/// How patient a sweeper is.
+/// The timing of the sweeper.
 #[derive(Clone, Copy, Debug)]
-pub struct SweepTiming {
-    /// How often it looks. That costs nothing that others would notice.
-    every: Duration,
-    /// So long a key may have ended before an entry is written for it.
+pub(crate) struct SweepTiming {
+    /// Interval between checks. A check is a cheap local read.
+    interval: Duration,
+    /// Time in milliseconds for which a key may be expired before the sweeper proposes an entry.
     due_millis: u64,
 }
 
 impl SweepTiming {
-    /// An entry clears away all that ended meanwhile: a service at rest writes a few in a minute at most.
-    pub const USUAL: Self = Self { every: Duration::from_secs(10), due_millis: 60_000 };
+    /// A sweep removes all keys that have expired by then, so an idle cluster writes at most a few entries per minute.
+    pub(crate) const DEFAULT: Self = Self { interval: Duration::from_secs(10), due_millis: 60_000 };
 }
 
-/// Sees to it for as long as the node runs.
-pub async fn sweep(node: Node<Store>, timing: SweepTiming) {
+/// Removes expired keys periodically. Never returns.
+pub(crate) async fn sweep(node: Node<Store>, timing: SweepTiming) {
     loop {
-        sleep(timing.every).await;
-        let Some(before) = turn(&node.status()) else { continue };
-        let due = LogTime(wall_time().0.saturating_sub(timing.due_millis * (before + 1)));
-        let mut first = first_to_end(&node, due).await;
+        sleep(timing.interval).await;
+        let Some(rank) = sweep_rank(&node.status()) else { continue };
+        let due = LogTime(wall_time().0.saturating_sub(timing.due_millis * (rank + 1)));
+        let mut first = next_expiry(&node, due).await;
         while first.is_some() && node.propose(Step::Query(Query::Count).into()).await.is_ok() {
-            let next = first_to_end(&node, wall_time()).await;
-            // The log's time may still be before the expiry: then a later sweep removes the key.
+            let next = next_expiry(&node, wall_time()).await;
+            // Stop if there was no progress. Log time may still be before the expiry time, and a later sweep removes the key then.
             first = next.filter(|next| first.as_ref() != Some(next));
         }
     }
 }
 
-/// How many members come before this one. The leader sweeps; without a leader, the first member does.
-fn turn(status: &Status) -> Option<u64> {
+/// Returns the number of members that sweep before this member, or `None` if this member does not sweep.
+/// The leader sweeps. With a leaderless engine, each member waits longer than the member before it.
+fn sweep_rank(status: &Status) -> Option<u64> {
     match status.role {
         Role::Leader => Some(0),
-        Role::Peer => status.membership.members().position(|id| id == status.node).map(|place| place as u64),
+        Role::Peer => {
+            status.membership.members().position(|id| id == status.node).map(|position| position as u64)
+        }
         _ => None,
     }
 }
 
-/// The key that ended first, if that was by `due`.
-async fn first_to_end(node: &Node<Store>, due: LogTime) -> Option<(LogTime, Bytes)> {
-    let first = node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::first_to_end).await;
+/// Returns the earliest expiry time and its key, if that time is at or before `due`.
+async fn next_expiry(node: &Node<Store>, due: LogTime) -> Option<(LogTime, Bytes)> {
+    let first = node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::next_expiry).await;
     first.ok().flatten().filter(|(end, _)| *end <= due)
 }
 
@@ -60,7 +63,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::command::{Condition, Lifetime, Set, SetAnswer};
+    use crate::state::command::{Condition, Lifetime, Set, SetAnswer};
 
     fn short_lived(key: &'static str) -> Step {
         let (condition, lifetime, answer) = (Condition::Always, Lifetime::Millis(1), SetAnswer::Done);
@@ -68,13 +71,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_member_removes_expired_keys_while_no_client_writes() {
+    async fn sweep_idle_cluster_removes_expired_keys_everywhere() {
         let nodes: [Node<Store>; 3] =
             quorate::local::cluster(Store::default).expect("a cluster in this process");
         for key in ["a", "b"] {
             nodes[1].propose(short_lived(key).into()).await.expect("a healthy cluster");
         }
-        let timing = SweepTiming { every: Duration::from_millis(5), due_millis: 0 };
+        let timing = SweepTiming { interval: Duration::from_millis(5), due_millis: 0 };
         nodes.iter().for_each(|node| drop(spawn(sweep(node.clone(), timing))));
         let held = |node: Node<Store>| async move {
             while node.read_at(ReadLevel::AtLeast(Index::ZERO), |store| store.keys.len()).await != Ok(0) {
@@ -82,7 +85,7 @@ mod tests {
             }
         };
         for node in nodes {
-            timeout(Duration::from_secs(60), held(node)).await.expect("it is cleared away");
+            timeout(Duration::from_secs(60), held(node)).await.expect("the expired keys are removed");
         }
     }
 }

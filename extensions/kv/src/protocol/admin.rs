@@ -1,4 +1,4 @@
-//! [`AdminRequest`]: an operator's request, sent with ADMIN on any connection or with `kv admin`: about the members and the leader; or for a snapshot of the member that gets it.
+//! The ADMIN command, which `kv admin` also sends: membership changes, leadership transfer, status and snapshots.
 //!
 //! ADMIN MEMBERS | STATUS | ADD id address | PROMOTE id | REMOVE id [FORCE] | ADDRESS id address | TRANSFER [id] | SNAPSHOT
 
@@ -6,55 +6,55 @@ use std::fmt::Write;
 
 use quorate::{ClusterId, ConnectionState, Error, Index, Membership, Node, NodeId, Role, Status};
 
-use crate::grammar::{Read, Words};
-use crate::options::member_id;
-use crate::reply::{Reply, reason};
-use crate::request::{Request, beginning};
-use crate::store::Store;
+use crate::protocol::grammar::{Parsed, Words};
+use crate::protocol::reply::{Reply, no_leader_suffix};
+use crate::protocol::request::{Request, truncated};
+use crate::state::store::Store;
+use crate::units::member_id;
 
-/// An operator's request. Each is answered once it is done.
+/// An operator's request. The reply is sent when the operation has completed.
 #[derive(Clone, PartialEq, Eq, Debug, clap::Subcommand)]
-pub enum AdminRequest {
+pub(crate) enum AdminRequest {
     /// Shows the members.
     Members,
-    /// Shows the status of this member, and what it knows of the others.
+    /// Shows the status of this member, and its view of the other members.
     Status,
-    /// Adds a member without a vote: it receives everything.
+    /// Adds a learner: a member that receives the log but does not vote.
     Add {
-        /// Its number.
+        /// The ID of the member.
         #[arg(value_parser = member_id)]
         id: u64,
-        /// Where the other members reach it, such as 10.0.0.4:7000.
+        /// The address at which the other members reach it, such as 10.0.0.4:7000.
         address: String,
     },
-    /// Gives a member a vote, once it has caught up.
+    /// Promotes a learner to voter, once it has caught up.
     Promote {
-        /// Its number.
+        /// The ID of the member.
         #[arg(value_parser = member_id)]
         id: u64,
     },
-    /// Removes a member. A leader hands over first.
+    /// Removes a member. A leader transfers leadership first.
     Remove {
-        /// Its number.
+        /// The ID of the member.
         #[arg(value_parser = member_id)]
         id: u64,
-        /// Even if no majority of the voters that this leaves answers. Nothing is decided then until enough of them are back.
+        /// Removes the member even if no majority of the remaining voters responds. Nothing commits then until enough voters are back.
         #[arg(long)]
         force: bool,
     },
-    /// Changes the address at which all members find a member; before it moves, or after.
+    /// Changes the address of a member, before or after the member moves.
     Address {
-        /// Its number.
+        /// The ID of the member.
         #[arg(value_parser = member_id)]
         id: u64,
-        /// Where the other members reach it, such as 10.0.0.5:7000.
+        /// The address at which the other members reach it, such as 10.0.0.5:7000.
         address: String,
     },
-    /// Has the member that is asked take a snapshot of everything that was answered before.
+    /// Takes a snapshot on the contacted member. The snapshot contains every acknowledged write.
     Snapshot,
-    /// Lets another lead.
+    /// Transfers leadership.
     Transfer {
-        /// Its id; without one, the leader chooses.
+        /// The ID of the new leader. By default the leader chooses.
         #[arg(value_parser = member_id)]
         id: Option<u64>,
     },
@@ -62,9 +62,9 @@ pub enum AdminRequest {
 
 const USAGE: &str = "ERR say ADMIN MEMBERS, STATUS, ADD id host:port, PROMOTE id, REMOVE id [FORCE], ADDRESS id host:port, TRANSFER [id], or SNAPSHOT; an id is a number";
 
-/// ADMIN subcommand [argument...]
-pub fn read(words: &Words<'_>) -> Read {
-    let texts: Vec<String> = words.list[1..].iter().map(|word| beginning(word, 512)).collect();
+/// Parses `ADMIN subcommand [argument...]`.
+pub(crate) fn parse(words: &Words<'_>) -> Parsed {
+    let texts: Vec<String> = words.list[1..].iter().map(|word| truncated(word, 512)).collect();
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
     let (subcommand, arguments) =
         texts.split_first().map_or((String::new(), &[][..]), |(first, rest)| (first.to_lowercase(), rest));
@@ -89,7 +89,7 @@ pub fn read(words: &Words<'_>) -> Read {
     }))
 }
 
-/// Appended to the refusal to remove a member that the others need for a majority. The node does not know this program's command for it.
+/// The end of the node's error for a removal that would lose the quorum. kv appends its own command for forcing the removal.
 const CAN_FORCE: &str = "can force it";
 
 fn address_of(text: &str) -> Result<String, Reply> {
@@ -104,14 +104,14 @@ fn address_of(text: &str) -> Result<String, Reply> {
     if is_address { Ok(text.to_owned()) } else { Err(wrong()) }
 }
 
-/// Asks the cluster. The answer comes once it is done, or certain not to be.
-pub async fn carry_out(node: Node<Store>, request: AdminRequest) -> Reply {
+/// Executes `request`. Returns the reply when the operation has completed or failed.
+pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
     let done = match request {
         AdminRequest::Status => return Reply::text(status(&node.status(), node.cluster_id())),
         AdminRequest::Members => {
             return match node.members().await {
                 Ok(members) => Reply::text(list(&members, leader(&node.status()))),
-                Err(error) => failed(&error, &node.status()),
+                Err(error) => error_reply(&error, &node.status()),
             };
         }
         AdminRequest::Add { id, address } => node.add_learner(id, address).await,
@@ -129,22 +129,22 @@ pub async fn carry_out(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Snapshot => {
             return match snapshot(&node).await {
                 Ok(upto) => Reply::text(format!("the snapshot holds everything up to entry {upto}")),
-                Err(error) => failed(&error, &node.status()),
+                Err(error) => error_reply(&error, &node.status()),
             };
         }
         AdminRequest::Transfer { id } => node.transfer_leadership(id.map(NodeId)).await,
     };
-    done.map_or_else(|error| failed(&error, &node.status()), |()| Reply::OK)
+    done.map_or_else(|error| error_reply(&error, &node.status()), |()| Reply::OK)
 }
 
-/// A snapshot of everything that was answered before.
+/// Takes a snapshot that contains every write acknowledged before the call. Returns its last index.
 async fn snapshot(node: &Node<Store>) -> Result<Index, Error> {
     node.read(|_| ()).await?;
     node.take_snapshot().await
 }
 
-/// The error's text, after the code that every command has for it.
-fn failed(error: &Error, status: &Status) -> Reply {
+/// Converts `error` to a reply, with the same error codes as other commands.
+fn error_reply(error: &Error, status: &Status) -> Reply {
     let word = match error {
         Error::OutcomeUnknown { .. } => "TIMEOUT",
         Error::NoLeader { .. } | Error::Stopped { .. } => "CLUSTERDOWN",
@@ -152,17 +152,17 @@ fn failed(error: &Error, status: &Status) -> Reply {
     };
     let next = match error {
         Error::OutcomeUnknown { .. } => "; look with ADMIN MEMBERS before asking again".to_owned(),
-        _ => reason(error, || status.why_no_leader()),
+        _ => no_leader_suffix(error, || status.why_no_leader()),
     };
     Reply::error(format!("{word} {error}{next}"))
 }
 
-/// The leader. An engine without leaders has none: there each node proposes for itself.
-pub fn leader(status: &Status) -> Option<NodeId> {
+/// Returns the leader, or `None` for a leaderless engine, where each node proposes for itself.
+pub(crate) fn leader(status: &Status) -> Option<NodeId> {
     status.leader.filter(|_| status.role != Role::Peer)
 }
 
-/// A line for each member.
+/// Formats the members, with a line for each member.
 fn list(members: &Membership, leader: Option<NodeId>) -> String {
     let line = |node: NodeId| {
         let incoming = members.voters().contains(&node);
@@ -181,7 +181,7 @@ fn list(members: &Membership, leader: Option<NodeId>) -> String {
     members.members().map(line).collect()
 }
 
-/// The status of one node, and what it knows of the others.
+/// Formats the status of a node, and its view of the other members.
 fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     let mut text = format!("{status}\n");
     let reason = status.why_no_leader();
@@ -191,7 +191,7 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
             writeln!(text, "it knows no leader{}", reason.map(|it| format!(": {it}")).unwrap_or_default());
     }
     text += &list(&status.membership, leader(status));
-    // Text in memory takes everything.
+    // Writing to a `String` cannot fail.
     for peer in &status.peers {
         let _ = writeln!(text, "node {} holds the log up to {} of {}", peer.peer, peer.matched, status.last);
     }

@@ -1,18 +1,18 @@
-//! [`Decimal`]: what INCRBYFLOAT adds up. It counts in decimal places, so that a tenth is a tenth.
+//! [`Decimal`]: fixed-point arithmetic for INCRBYFLOAT, in which 0.1 is exact.
 
 use std::fmt;
 
-/// Decimal places: as many as Redis shows.
+/// Number of decimal places, as Redis prints them.
 const PLACES: u32 = 17;
 const ONE: i128 = 10_i128.pow(PLACES);
 
-/// A number of up to 21 digits before the point and [`PLACES`] behind it.
+/// A fixed-point number with up to 21 digits before the point and [`PLACES`] digits after it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Decimal(i128);
+pub(crate) struct Decimal(i128);
 
 impl Decimal {
-    /// Reads `-12.5` or `1.25e1`. Places beyond those that are kept are cut off.
-    pub fn parse(text: &[u8]) -> Option<Self> {
+    /// Parses a number such as `-12.5` or `1.25e1`. Truncates to [`PLACES`] decimal places.
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (negative, number) = match number.strip_prefix('-') {
@@ -23,15 +23,15 @@ impl Decimal {
         if whole.len() + fraction.len() == 0 {
             return None;
         }
-        // The place of the first digit decides what each is worth.
+        // The power of 10 above the first digit, in units of the last decimal place.
         let highest = i32::try_from(whole.len())
             .ok()?
             .checked_add(exponent.parse().ok()?)?
             .checked_add(PLACES.cast_signed())?;
         let mut sum = 0_i128;
-        for (place, digit) in whole.bytes().chain(fraction.bytes()).enumerate() {
+        for (position, digit) in whole.bytes().chain(fraction.bytes()).enumerate() {
             let digit = i128::from(char::from(digit).to_digit(10)?);
-            let power = u32::try_from(highest.checked_sub(i32::try_from(place).ok()?)?.saturating_sub(1));
+            let power = u32::try_from(highest.checked_sub(i32::try_from(position).ok()?)?.saturating_sub(1));
             if let (Ok(power), true) = (power, digit > 0) {
                 sum = sum.checked_add(10_i128.checked_pow(power)?.checked_mul(digit)?)?;
             }
@@ -39,8 +39,8 @@ impl Decimal {
         Some(Self(if negative { -sum } else { sum }))
     }
 
-    /// The sum, if it has room.
-    pub fn plus(self, other: Self) -> Option<Self> {
+    /// Returns the sum, or `None` on overflow.
+    pub(crate) fn plus(self, other: Self) -> Option<Self> {
         self.0.checked_add(other.0).map(Self)
     }
 }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_is_shown_in_the_shortest_form() {
+    fn decimal_parsed_prints_in_shortest_form() {
         let table = [
             ("0", Some("0")),
             ("-0.0", Some("0")),

@@ -1,34 +1,36 @@
-//! What the words of a command mean, where that takes more than a line in the [table](crate::request::TABLE).
+//! Argument parsers for the commands that need more than a line in the [command table](super::request::TABLE).
 
 use bytes::Bytes;
 
-use crate::command::{Condition, Lifetime, Query, Set, SetAnswer, Step};
-use crate::decimal::Decimal;
-use crate::keyspace::place_of;
-use crate::lifetime::End;
-use crate::limits::Limits;
-use crate::reply::Reply;
-use crate::request::{Composed, Request, wrong_arity};
-use crate::revision::{Change, Revision};
-use crate::wording::Wording;
-use crate::{clock, integer};
+use crate::clock;
+use crate::protocol::decimal::Decimal;
+use crate::protocol::limits::Limits;
+use crate::protocol::read_modify_write::{Change, ReadModifyWrite};
+use crate::protocol::reply::Reply;
+use crate::protocol::reply_format::ReplyFormat;
+use crate::protocol::request::{Composed, Request, wrong_arity};
+use crate::protocol::ttl::Expiry;
+use crate::state::command::{Condition, Lifetime, Query, Set, SetAnswer, Step};
+use crate::state::integer;
+use crate::state::keyspace::position_of;
 
-pub type Read = Result<Request, Reply>;
+/// A parsed request, or the error reply for invalid arguments.
+pub(crate) type Parsed = Result<Request, Reply>;
 
-/// The words of a command, of which there are as many as the table asks for: its name, and the arguments.
+/// The name and the arguments of a command whose arity has been checked.
 #[derive(Clone, Copy, Debug)]
-pub struct Words<'a> {
+pub(crate) struct Words<'a> {
     pub list: &'a [Bytes],
     pub limits: &'a Limits,
 }
 
 impl Words<'_> {
-    pub fn key(&self, at: usize) -> Result<Bytes, Reply> {
+    pub(crate) fn key(&self, at: usize) -> Result<Bytes, Reply> {
         self.as_key(&self.list[at])
     }
 
-    /// All arguments, as keys.
-    pub fn keys(&self) -> Result<Vec<Bytes>, Reply> {
+    /// Returns all arguments as keys.
+    pub(crate) fn keys(&self) -> Result<Vec<Bytes>, Reply> {
         self.list[1..].iter().map(|word| self.as_key(word)).collect()
     }
 
@@ -54,18 +56,18 @@ impl Words<'_> {
         Ok(word.clone())
     }
 
-    pub fn number(&self, at: usize) -> Result<i64, Reply> {
+    pub(crate) fn number(&self, at: usize) -> Result<i64, Reply> {
         number(&self.list[at])
     }
 
-    /// All arguments, as keys and values.
+    /// Returns all arguments as pairs of key and value.
     fn pairs(&self, command: &str) -> Result<Vec<(Bytes, Bytes)>, Reply> {
         let (pairs, []) = self.list[1..].as_chunks::<2>() else { return Err(wrong_arity(command)) };
         pairs.iter().map(|[name, content]| Ok((self.as_key(name)?, self.as_value(content)?))).collect()
     }
 
-    /// A SET without options, of the key after the name and the value at that place.
-    pub fn plain_set(&self, value_at: usize) -> Result<Set, Reply> {
+    /// Returns a SET without options. The key is the first argument, and the value is at index `value_at`.
+    pub(crate) fn plain_set(&self, value_at: usize) -> Result<Set, Reply> {
         Ok(Set {
             key: self.key(1)?,
             value: self.value(value_at)?,
@@ -76,12 +78,12 @@ impl Words<'_> {
     }
 }
 
-pub fn number(word: &[u8]) -> Result<i64, Reply> {
+pub(crate) fn number(word: &[u8]) -> Result<i64, Reply> {
     integer::parse(word).ok_or(Reply::NOT_AN_INTEGER)
 }
 
-/// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
-pub fn scan(words: &Words<'_>) -> Read {
+/// Parses `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`.
+pub(crate) fn scan(words: &Words<'_>) -> Parsed {
     const COUNT_MAX: u64 = 10_000;
     let invalid = Reply::Error("ERR invalid cursor".into());
     let cursor =
@@ -93,24 +95,24 @@ pub fn scan(words: &Words<'_>) -> Read {
         match option.to_ascii_lowercase().as_slice() {
             b"match" => pattern = words.as_key(value)?,
             b"count" => {
-                let asked = u64::try_from(number(value)?).ok().filter(|count| *count > 0);
-                count = asked.ok_or(Reply::SYNTAX_ERROR)?.min(COUNT_MAX);
+                let requested = u64::try_from(number(value)?).ok().filter(|count| *count > 0);
+                count = requested.ok_or(Reply::SYNTAX_ERROR)?.min(COUNT_MAX);
             }
-            // Everything is a string. Of other types there are no keys.
+            // All values are strings, so any other type matches no key.
             b"type" if value.eq_ignore_ascii_case(b"string") => {}
             b"type" => {
-                return Ok(Request::Answered(Reply::Array(vec![Reply::text("0"), Reply::Array(vec![])])));
+                return Ok(Request::Ready(Reply::Array(vec![Reply::text("0"), Reply::Array(vec![])])));
             }
             _ => return Err(Reply::SYNTAX_ERROR),
         }
     }
-    Ok(Request::Query(Query::Scan { cursor: place_of(cursor), pattern, count }, Wording::Plain))
+    Ok(Request::Query(Query::Scan { cursor: position_of(cursor), pattern, count }, ReplyFormat::Plain))
 }
 
-/// SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | KEEPTTL]
-pub fn set(words: &Words<'_>) -> Read {
+/// Parses `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | KEEPTTL]`.
+pub(crate) fn set(words: &Words<'_>) -> Parsed {
     let mut set = words.plain_set(2)?;
-    let mut end: Option<(End, &Bytes)> = None;
+    let mut end: Option<(Expiry, &Bytes)> = None;
     let mut options = words.list[3..].iter();
     while let Some(option) = options.next() {
         let kept = set.lifetime == Lifetime::Kept;
@@ -120,7 +122,7 @@ pub fn set(words: &Words<'_>) -> Read {
             b"get" => set.answer = SetAnswer::Previous,
             b"keepttl" if end.is_none() => set.lifetime = Lifetime::Kept,
             option => {
-                let named = End::of_option(option).filter(|_| !kept).ok_or(Reply::SYNTAX_ERROR)?;
+                let named = Expiry::of_option(option).filter(|_| !kept).ok_or(Reply::SYNTAX_ERROR)?;
                 if end.is_some_and(|(before, _)| before != named) {
                     return Err(Reply::SYNTAX_ERROR);
                 }
@@ -134,83 +136,83 @@ pub fn set(words: &Words<'_>) -> Read {
     Ok(Request::Step(Step::Set(set)))
 }
 
-/// SETNX
-pub fn set_if_absent(words: &Words<'_>) -> Read {
+/// Parses SETNX.
+pub(crate) fn set_if_absent(words: &Words<'_>) -> Parsed {
     let plain = words.plain_set(2)?;
     Ok(Request::Step(Step::Set(Set { condition: Condition::IfAbsent, answer: SetAnswer::Flag, ..plain })))
 }
 
-/// GETSET
-pub fn get_and_set(words: &Words<'_>) -> Read {
+/// Parses GETSET.
+pub(crate) fn get_and_set(words: &Words<'_>) -> Parsed {
     Ok(Request::Step(Step::Set(Set { answer: SetAnswer::Previous, ..words.plain_set(2)? })))
 }
 
-/// MSET
-pub fn set_many(words: &Words<'_>) -> Read {
+/// Parses MSET.
+pub(crate) fn set_many(words: &Words<'_>) -> Parsed {
     Ok(Request::Step(Step::SetMany(words.pairs("mset")?)))
 }
 
-/// MSETNX: all of them, or none if one key is there.
-pub fn set_many_if_absent(words: &Words<'_>) -> Read {
+/// Parses MSETNX, which sets no key if any of the keys exists.
+pub(crate) fn set_many_if_absent(words: &Words<'_>) -> Parsed {
     let pairs = words.pairs("msetnx")?;
     let absent = pairs.iter().map(|(key, _)| key.clone()).collect();
     let steps = vec![Step::SetMany(pairs)];
-    Ok(Request::Composed(Composed { absent, steps, wording: Wording::Happened }))
+    Ok(Request::Composed(Composed { absent, steps, reply_format: ReplyFormat::Applied }))
 }
 
-/// GETDEL
-pub fn get_and_delete(words: &Words<'_>) -> Read {
+/// Parses GETDEL.
+pub(crate) fn get_and_delete(words: &Words<'_>) -> Parsed {
     let key = words.key(1)?;
     let steps = vec![Step::Query(Query::Get(key.clone())), Step::Delete(vec![key])];
-    Ok(Request::Composed(Composed { absent: Vec::new(), steps, wording: Wording::First }))
+    Ok(Request::Composed(Composed { absent: Vec::new(), steps, reply_format: ReplyFormat::First }))
 }
 
-/// GETRANGE key first last
-pub fn part(words: &Words<'_>) -> Read {
-    let wording = Wording::Part { first: words.number(2)?, last: words.number(3)? };
-    Ok(Request::Query(Query::Get(words.key(1)?), wording))
+/// Parses `GETRANGE key first last`.
+pub(crate) fn get_range(words: &Words<'_>) -> Parsed {
+    let reply_format = ReplyFormat::Range { first: words.number(2)?, last: words.number(3)? };
+    Ok(Request::Query(Query::Get(words.key(1)?), reply_format))
 }
 
-/// SETRANGE key offset part
-pub fn overwrite(words: &Words<'_>) -> Read {
+/// Parses `SETRANGE key offset value`.
+pub(crate) fn set_range(words: &Words<'_>) -> Parsed {
     let beyond = |_| Reply::Error("ERR offset is out of range".into());
     let offset = usize::try_from(words.number(2)?).map_err(beyond)?;
     let value_bytes_max = words.limits.value_bytes_max;
     let change = Change::Overwrite { offset, part: words.value(3)?, value_bytes_max };
-    Ok(Request::Revision(Revision { key: words.key(1)?, change }))
+    Ok(Request::ReadModifyWrite(ReadModifyWrite { key: words.key(1)?, change }))
 }
 
-/// INCRBYFLOAT
-pub fn increment_by_decimal(words: &Words<'_>) -> Read {
+/// Parses INCRBYFLOAT.
+pub(crate) fn increment_by_decimal(words: &Words<'_>) -> Parsed {
     let delta = Decimal::parse(&words.list[2]).ok_or(Reply::NOT_A_FLOAT)?;
-    Ok(Request::Revision(Revision { key: words.key(1)?, change: Change::Add(delta) }))
+    Ok(Request::ReadModifyWrite(ReadModifyWrite { key: words.key(1)?, change: Change::Add(delta) }))
 }
 
-/// INCR, INCRBY and DECR
-pub fn add(words: &Words<'_>, delta: i64) -> Read {
+/// Parses the key of INCR, INCRBY or DECR.
+pub(crate) fn add(words: &Words<'_>, delta: i64) -> Parsed {
     Ok(Request::Step(Step::Add { key: words.key(1)?, delta }))
 }
 
-/// DECRBY
-pub fn subtract(words: &Words<'_>) -> Read {
+/// Parses DECRBY.
+pub(crate) fn subtract(words: &Words<'_>) -> Parsed {
     let overflow = Reply::Error("ERR decrement would overflow".into());
     add(words, words.number(2)?.checked_neg().ok_or(overflow)?)
 }
 
-/// APPEND
-pub fn append(words: &Words<'_>) -> Read {
+/// Parses APPEND.
+pub(crate) fn append(words: &Words<'_>) -> Parsed {
     let (key, tail) = (words.key(1)?, words.value(2)?);
     Ok(Request::Step(Step::Append { key, tail, value_bytes_max: words.limits.value_bytes_max as u64 }))
 }
 
-/// CAS key old new: 1 if the value was `old` and is `new` now, otherwise 0.
-pub fn compare_and_set(words: &Words<'_>) -> Read {
+/// Parses `CAS key old new`. The reply is 1 if `new` replaced `old`, and 0 otherwise.
+pub(crate) fn compare_and_set(words: &Words<'_>) -> Parsed {
     let (old, new) = (words.value(2)?, words.value(3)?);
     Ok(Request::Step(Step::CompareAndSet { key: words.key(1)?, old, new }))
 }
 
-/// FLUSHALL, FLUSHDB [ASYNC | SYNC]: it is the same to us.
-pub fn clear(words: &Words<'_>) -> Read {
+/// Parses FLUSHALL and FLUSHDB. The options ASYNC and SYNC have no effect.
+pub(crate) fn clear(words: &Words<'_>) -> Parsed {
     let modes: [&[u8]; 2] = [b"async", b"sync"];
     match &words.list[1..] {
         [] => Ok(Request::Step(Step::Clear)),
@@ -221,29 +223,29 @@ pub fn clear(words: &Words<'_>) -> Read {
     }
 }
 
-/// PING [text]
-pub fn ping(words: &Words<'_>) -> Read {
+/// Parses `PING [text]`.
+pub(crate) fn ping(words: &Words<'_>) -> Parsed {
     match &words.list[1..] {
-        [] => Ok(Request::Answered(Reply::Simple("PONG"))),
-        [text] => Ok(Request::Answered(Reply::Bulk(text.clone()))),
+        [] => Ok(Request::Ready(Reply::Simple("PONG"))),
+        [text] => Ok(Request::Ready(Reply::Bulk(text.clone()))),
         _ => Err(wrong_arity("ping")),
     }
 }
 
-/// TIME: seconds, and microseconds beyond them.
-pub fn time() -> Reply {
-    let now = clock::since_1970();
+/// Returns the reply to TIME: Unix time in seconds, and the microseconds within the second.
+pub(crate) fn time() -> Reply {
+    let now = clock::since_unix_epoch();
     let parts = [now.as_secs().to_string(), now.subsec_micros().to_string()];
     Reply::Array(parts.map(Reply::text).into())
 }
 
-/// SELECT 0: there is one database.
-pub fn select(words: &Words<'_>) -> Read {
+/// Parses SELECT. Only database 0 exists.
+pub(crate) fn select(words: &Words<'_>) -> Parsed {
     match words.number(1)? {
-        0 => Ok(Request::Answered(Reply::OK)),
+        0 => Ok(Request::Ready(Reply::OK)),
         _ => Err(Reply::Error("ERR DB index is out of range".into())),
     }
 }
 
-/// CLUSTER: clients that look for a Redis Cluster get the answer that this is none.
-pub const NO_CLUSTER: Reply = Reply::fixed("ERR This instance has cluster support disabled");
+/// The reply to CLUSTER, for clients that probe for Redis Cluster.
+pub(crate) const NO_CLUSTER: Reply = Reply::fixed("ERR This instance has cluster support disabled");

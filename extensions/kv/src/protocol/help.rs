@@ -1,10 +1,10 @@
-//! What CLIENT, COMMAND and CONFIG say of themselves when they are asked for HELP.
+//! The replies to CLIENT HELP, COMMAND HELP and CONFIG HELP.
 
 use bytes::Bytes;
 
-use crate::reply::Reply;
+use crate::protocol::reply::Reply;
 
-/// Each command, and its subcommands with what they do.
+/// Each command, with the syntax and description of each subcommand.
 const PAGES: &[(&str, &[(&str, &str)])] = &[
     (
         "CLIENT",
@@ -33,8 +33,8 @@ const PAGES: &[(&str, &[(&str, &str)])] = &[
     ("CONFIG", &[("GET <pattern> ...", "Return the parameters with such names, and their values.")]),
 ];
 
-/// The answer to HELP in place of a subcommand.
-pub fn page(command: &str, arguments: &[Bytes]) -> Option<Reply> {
+/// Returns the help page of `command`, if `arguments` is just HELP and the command has a page.
+pub(crate) fn page(command: &str, arguments: &[Bytes]) -> Option<Reply> {
     let [help] = arguments else { return None };
     if !help.eq_ignore_ascii_case(b"help") {
         return None;

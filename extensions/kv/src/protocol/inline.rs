@@ -1,9 +1,9 @@
-//! Commands typed by hand, as with telnet: words between blanks, in quotes where they contain some.
+//! Inline commands, as typed into telnet: words separated by whitespace, with optional quoting.
 
 use bytes::Bytes;
 
-/// The words of a line. `None` if a quote is not closed, or something sticks to its end.
-pub fn words(mut line: &[u8]) -> Option<Vec<Bytes>> {
+/// Splits a line into words. Returns `None` if a quote is unclosed, or if a closing quote is followed by anything but whitespace.
+pub(crate) fn words(mut line: &[u8]) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     loop {
         line = line.trim_ascii_start();
@@ -16,7 +16,7 @@ pub fn words(mut line: &[u8]) -> Option<Vec<Bytes>> {
     }
 }
 
-/// Takes one word and returns what is left.
+/// Appends the first word of `line` to `word`, and returns the rest of the line.
 fn take_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         line = match line {
@@ -34,8 +34,8 @@ fn take_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// Takes the text up to the closing quote. In double quotes a backslash introduces a special character, in single
-/// quotes only a quote.
+/// Appends the text up to the closing `quote` to `word`, and returns the rest of the line.
+/// In double quotes, a backslash starts an escape sequence. In single quotes, a backslash escapes only a single quote.
 fn take_quoted<'a>(mut line: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         line = match line {
@@ -82,7 +82,7 @@ mod tests {
     use super::words;
 
     #[test]
-    fn a_line_is_split_as_redis_splits_it() {
+    fn words_quoted_line_splits_as_in_redis() {
         let table: [(&str, Option<&[&str]>); 12] = [
             ("", Some(&[])),
             (" \r\n", Some(&[])),

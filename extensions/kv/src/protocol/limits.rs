@@ -1,48 +1,48 @@
-//! [`Limits`]: the limits of a server for its clients. Beyond each of them there is an error, never a crash.
+//! [`Limits`]: the limits that a server imposes on clients. A client that exceeds a limit gets an error, and cannot crash the server.
 
 use clap::Args;
 
 use crate::units::bytes;
 
-/// Options of a member, with their defaults.
+/// The limits of a member, as command-line options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Args)]
-#[allow(clippy::struct_field_names, reason = "every one of them is the most of something")]
-pub struct Limits {
-    /// The longest key, in bytes.
+#[allow(clippy::struct_field_names, reason = "the field names are the names of the flags")]
+pub(crate) struct Limits {
+    /// Maximum size of a key, in bytes.
     #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = some_bytes)]
     pub key_bytes_max: usize,
-    /// The longest value, in bytes.
+    /// Maximum size of a value, in bytes.
     #[arg(long, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = some_bytes)]
     pub value_bytes_max: usize,
-    /// The longest command with all its arguments, in bytes. A client that sends a longer one is disconnected.
+    /// Maximum size of a command with all its arguments, in bytes. A client that sends a larger command is disconnected.
     #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
     pub request_bytes_max: usize,
-    /// Clients connected at a time. One more gets an error and is disconnected.
+    /// Maximum number of connected clients. A further client gets an error and is disconnected.
     #[arg(long, default_value_t = Self::default().connections_max, value_name = "COUNT", value_parser = count)]
     pub connections_max: usize,
-    /// Commands of one connection under way at a time. Further ones wait in the socket.
+    /// Maximum number of commands in flight per connection. Further commands wait in the socket.
     #[arg(long, default_value_t = Self::default().pipeline_depth_max, value_name = "COUNT", value_parser = count)]
     pub pipeline_depth_max: usize,
-    /// Answers that clients have not read yet, of all clients together, in bytes; 16 KiB of each client are not counted. Beyond it nothing
-    /// more is read from clients with unread answers, and one that reads none for a minute is disconnected.
+    /// Maximum size of the unread replies of all clients together, in bytes; 16 KiB per client are not counted. At the limit, the server
+    /// stops reading from clients with unread replies, and disconnects a client that reads nothing for a minute.
     #[arg(long, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = some_bytes)]
     pub answers_bytes_max: usize,
 }
 
-/// With less, not even the shortest commands get in.
+/// Lower bound of `--request-bytes-max`. A smaller limit would reject even the shortest commands.
 const REQUEST_BYTES_MIN: usize = 64;
 
-/// A number of bytes that lets something through.
+/// Parses a size of at least 1 byte.
 fn some_bytes(text: &str) -> Result<usize, String> {
     at_least(1, bytes(text)?)
 }
 
-/// A number of bytes that lets commands through.
+/// Parses a size of at least [`REQUEST_BYTES_MIN`].
 fn command_bytes(text: &str) -> Result<usize, String> {
     at_least(REQUEST_BYTES_MIN, bytes(text)?)
 }
 
-/// A number of things of which there must be one.
+/// Parses a count of at least 1.
 fn count(text: &str) -> Result<usize, String> {
     let number = text.trim().replace('_', "").parse();
     at_least(1, number.map_err(|_| "write a whole number, such as 1000".to_owned())?)
@@ -52,26 +52,25 @@ fn at_least(least: usize, number: usize) -> Result<usize, String> {
     if number < least { Err(format!("with less than {least} no client is served")) } else { Ok(number) }
 }
 
-/// The longest replicated command: what a node accepts, less the store's own fields.
+/// Maximum size of a replicated value in bytes: the node's limit for a command, minus the other fields of the command.
 const REPLICATED_BYTES_MAX: usize = (8 << 20) - 1024;
 
-/// A server that accepts fewer clients than this logs that, even with default options.
+/// A connection limit that is lowered below this number is logged even if the operator did not set `--connections-max`.
 const FEW_CONNECTIONS: usize = 1000;
 
 impl Limits {
-    /// What can be kept of these, and a sentence with the remedy for each that is lowered.
+    /// Returns the limits that this process can honour, and a warning with the remedy for each lowered limit.
     ///
-    /// No more clients than there are files to open for, a quarter for each of the two ports: the rest is for the log, for
-    /// snapshots and for the other members. The system's limit is raised as far as it lets.
-    pub fn kept(self) -> (Self, Vec<String>) {
-        // Where the system tells of no limit there is none to keep.
+    /// Raises the limit of open files as far as the system allows. Each of the 2 client ports may use a quarter of the file descriptors. The
+    /// rest is for the log, snapshots and peers.
+    pub(crate) fn effective(self) -> (Self, Vec<String>) {
+        // A system that reports no limit is treated as unlimited.
         self.within(rlimit::increase_nofile_limit(u64::MAX).unwrap_or(u64::MAX))
     }
 
     fn within(self, files: u64) -> (Self, Vec<String>) {
         let (mut kept, mut lowered) = (self, Vec::new());
         kept.connections_max = usize::try_from(files / 4).unwrap_or(usize::MAX).min(self.connections_max);
-        // A lowered default is not logged, unless little is left of it.
         let is_default = self.connections_max == Self::default().connections_max;
         let expected = if is_default { FEW_CONNECTIONS } else { self.connections_max };
         if kept.connections_max < expected {
@@ -81,7 +80,7 @@ impl Limits {
                 kept.connections_max, self.connections_max
             ));
         }
-        // A value is part of a command, with its key.
+        // A value must fit into a command.
         let value_bytes_max = self.request_bytes_max.min(REPLICATED_BYTES_MAX);
         kept.value_bytes_max = value_bytes_max.min(self.value_bytes_max);
         if kept.value_bytes_max < self.value_bytes_max {
@@ -104,7 +103,7 @@ impl Default for Limits {
         Self {
             key_bytes_max: 64 << 10,
             value_bytes_max: 1 << 20,
-            request_bytes_max: 4 << 20, // above the longest value, so that one somewhat too long costs an error only
+            request_bytes_max: 4 << 20, // above `value_bytes_max`, so that a slightly oversized value causes an error and no disconnect
             connections_max: 10_000,
             pipeline_depth_max: 1024,
             answers_bytes_max: 256 << 20,
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_would_serve_no_client_is_refused_by_name() {
+    fn limit_below_minimum_is_rejected_by_name() {
         let parse = |option: &str, value: &str| Line::try_parse_from(["kv", option, value]);
         for (option, least) in [
             ("--key-bytes-max", 1),
@@ -146,20 +145,20 @@ mod tests {
     }
 
     #[test]
-    fn a_lowered_limit_is_logged_with_the_remedy() {
-        let asked = Limits { connections_max: 500, ..Limits::default() };
-        assert_eq!(asked.within(1 << 20), (asked, Vec::new()));
-        let (kept, lowered) = asked.within(1024);
+    fn limit_lowered_yields_warning_with_remedy() {
+        let requested = Limits { connections_max: 500, ..Limits::default() };
+        assert_eq!(requested.within(1 << 20), (requested, Vec::new()));
+        let (kept, lowered) = requested.within(1024);
         assert_eq!(kept.connections_max, 256);
         assert!(lowered[0].contains("is 256 and not 500") && lowered[0].contains("ulimit -n"), "{lowered:?}");
-        let said = [1024, 20_000].map(|files| Limits::default().within(files).1.len());
-        assert_eq!(said, [1, 0], "of the default only if little is left");
+        let message = [1024, 20_000].map(|files| Limits::default().within(files).1.len());
+        assert_eq!(message, [1, 0], "of the default only if little is left");
 
-        let asked = Limits { value_bytes_max: 60_000_000, ..Limits::default() };
-        let (kept, lowered) = asked.within(u64::MAX);
+        let requested = Limits { value_bytes_max: 60_000_000, ..Limits::default() };
+        let (kept, lowered) = requested.within(u64::MAX);
         assert_eq!(kept.value_bytes_max, Limits::default().request_bytes_max);
         assert!(lowered[0].contains("raise --request-bytes-max"), "{lowered:?}");
-        let (kept, lowered) = Limits { request_bytes_max: 100_000_000, ..asked }.within(u64::MAX);
+        let (kept, lowered) = Limits { request_bytes_max: 100_000_000, ..requested }.within(u64::MAX);
         assert_eq!(kept.value_bytes_max, REPLICATED_BYTES_MAX);
         assert!(lowered[0].contains("store larger values in parts"), "{lowered:?}");
     }

@@ -1,32 +1,32 @@
-//! [`Level`]: the read level of one connection's queries. A client chooses it; the default is linearizable.
+//! [`Level`]: the read level that a client selects for its connection.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::{Index, ReadLevel};
 
-use crate::integer;
+use crate::state::integer;
 
 /// The read level of a connection's queries.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Level {
-    /// Every change that was answered before, through whichever member.
+pub(crate) enum Level {
+    /// Sees every write that any member has acknowledged.
     #[default]
     Linearizable,
-    /// The same, as long as clocks drift no more than the configured bound.
+    /// Linearizable as long as the clock drift stays within the configured bound.
     Lease,
-    /// Every change that this connection was answered.
+    /// Sees every write that was acknowledged on this connection.
     OwnWrites,
-    /// Every change that was answered so long ago.
+    /// Sees every write that was acknowledged at least this duration ago.
     Stale(Duration),
 }
 
 impl Level {
-    /// The level of READONLY: this member's state, if it is at most a second old.
-    pub const READONLY: Self = Self::Stale(Duration::from_secs(1));
+    /// The level of READONLY: this member's state, if it is at most 1 second old.
+    pub(crate) const READONLY: Self = Self::Stale(Duration::from_secs(1));
 
-    /// LINEARIZABLE | LEASE | OWNWRITES | STALE milliseconds
-    pub fn read(words: &[Bytes]) -> Option<Self> {
+    /// Parses `LINEARIZABLE | LEASE | OWNWRITES | STALE milliseconds`.
+    pub(crate) fn parse(words: &[Bytes]) -> Option<Self> {
         match words {
             [word] if word.eq_ignore_ascii_case(b"linearizable") => Some(Self::Linearizable),
             [word] if word.eq_ignore_ascii_case(b"lease") => Some(Self::Lease),
@@ -39,8 +39,8 @@ impl Level {
         }
     }
 
-    /// As the node knows it, for a connection whose changes go up to `written`.
-    pub const fn of_node(self, written: Index) -> ReadLevel {
+    /// Returns the node's read level for a connection whose last write has the log index `written`.
+    pub(crate) const fn of_node(self, written: Index) -> ReadLevel {
         match self {
             Self::Linearizable => ReadLevel::Linearizable,
             Self::Lease => ReadLevel::Lease,

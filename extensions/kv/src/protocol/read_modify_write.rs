@@ -1,30 +1,31 @@
-//! [`Revision`]: a command whose outcome depends on the current value, in a way that no command of the log supports. The key is read, and the change is proposed on the condition that the value is still the same; if not, it is retried.
+//! [`ReadModifyWrite`]: commands that depend on the current value in a way that no [`Step`] supports.
+//!
+//! They use optimistic concurrency control: read the key, propose the write on condition that the version is unchanged, and retry on conflict.
 
 use bytes::Bytes;
 use quorate::{Error, Index, LogTime, Node};
 
 use crate::clock::wall_time;
-use crate::command::{Command, Condition, Lifetime, Query, Response, Set, SetAnswer, Step};
-use crate::decimal::Decimal;
-use crate::keyspace::Value;
-use crate::reply::Reply;
-use crate::store::Store;
+use crate::protocol::decimal::Decimal;
+use crate::protocol::reply::Reply;
+use crate::state::command::{Command, Condition, Lifetime, Query, Response, Set, SetAnswer, Step};
+use crate::state::keyspace::Value;
+use crate::state::store::Store;
 
-/// How often others may change the key between the read and the change. Each time one of the competing clients
-/// succeeds.
+/// Maximum number of attempts. Each conflict means that a competing client has succeeded.
 const ATTEMPTS_MAX: usize = 1000;
 
-/// A change of one key that depends on what it holds.
+/// A write to a key that depends on the current value of the key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Revision {
+pub(crate) struct ReadModifyWrite {
     pub key: Bytes,
     pub change: Change,
 }
 
-/// What is to become of it.
+/// The modification that a [`ReadModifyWrite`] makes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
-    /// EXPIRE and its relatives with conditions, all of which have to hold.
+pub(crate) enum Change {
+    /// EXPIRE and its variants with conditions. All conditions must hold.
     Expire { millis: i64, conditions: Vec<ExpireIf> },
     /// SETRANGE.
     Overwrite { offset: usize, part: Bytes, value_bytes_max: usize },
@@ -32,38 +33,37 @@ pub enum Change {
     Add(Decimal),
 }
 
-/// A condition for a new end.
+/// A condition of EXPIRE.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ExpireIf {
-    /// NX: there is none yet.
-    Endless,
-    /// XX: there is one.
-    Ending,
-    /// GT: the new one is later. No end is later than every other.
+pub(crate) enum ExpireIf {
+    /// NX: the key has no TTL.
+    NoTtl,
+    /// XX: the key has a TTL.
+    HasTtl,
+    /// GT: the new expiry time is later. A key without TTL counts as expiring last.
     Later,
-    /// LT: the new one is sooner.
-    Sooner,
+    /// LT: the new expiry time is earlier.
+    Earlier,
 }
 
 impl ExpireIf {
     fn holds(self, before: Option<LogTime>, end: LogTime) -> bool {
         match self {
-            Self::Endless => before.is_none(),
-            Self::Ending => before.is_some(),
+            Self::NoTtl => before.is_none(),
+            Self::HasTtl => before.is_some(),
             Self::Later => before.is_some_and(|before| end > before),
-            Self::Sooner => before.is_none_or(|before| end < before),
+            Self::Earlier => before.is_none_or(|before| end < before),
         }
     }
 }
 
-impl Revision {
-    /// Carries it out. Nothing that its connection sends later may overtake it.
+impl ReadModifyWrite {
+    /// Executes the command. Returns the log index of the write, which is 0 if nothing was written, and the reply.
     ///
-    /// # Errors
-    /// The node's error. The index is that of the change in the log.
-    pub async fn carry_out(self, node: Node<Store>) -> Result<(Index, Reply), Error> {
+    /// The caller must hold back later commands of the connection until this function returns.
+    pub(crate) async fn execute(self, node: Node<Store>) -> Result<(Index, Reply), Error> {
         for _ in 0..ATTEMPTS_MAX {
-            let found = look(&node, vec![self.key.clone()]).await?.pop().and_then(|(_, value)| value);
+            let found = read_values(&node, vec![self.key.clone()]).await?.pop().and_then(|(_, value)| value);
             let (step, reply) = match self.decide(found.as_ref(), wall_time()) {
                 (Some(step), reply) => (step, reply),
                 (None, reply) => return Ok((Index::ZERO, reply)),
@@ -79,13 +79,13 @@ impl Revision {
         Ok((Index::ZERO, Reply::Error(reply.into())))
     }
 
-    /// The change, if there is to be one, and the reply to the client.
+    /// Returns the write to propose, if any, and the reply, given the current value `found`.
     fn decide(&self, found: Option<&Value>, now: LogTime) -> (Option<Step>, Reply) {
         let decided = match &self.change {
             Change::Expire { millis, conditions } => {
                 let end = LogTime(now.0.saturating_add_signed(*millis));
                 let holds =
-                    |found: &Value| conditions.iter().all(|condition| condition.holds(found.end, end));
+                    |found: &Value| conditions.iter().all(|condition| condition.holds(found.expires_at, end));
                 let happens = found.is_some_and(holds);
                 let step = Step::Expire { key: self.key.clone(), millis: *millis };
                 Ok((happens.then_some(step), Reply::Integer(happens.into())))
@@ -104,7 +104,7 @@ impl Revision {
         decided.unwrap_or_else(|refusal| (None, refusal))
     }
 
-    /// Another value under the key, for as long as the one before.
+    /// Returns a step that sets the key to `value` and keeps its TTL.
     fn replacement(&self, value: Bytes) -> Step {
         let (condition, lifetime, answer) = (Condition::Always, Lifetime::Kept, SetAnswer::Done);
         Step::Set(Set { key: self.key.clone(), value, condition, lifetime, answer })
@@ -128,19 +128,19 @@ fn added(found: Option<&Value>, delta: Decimal) -> Result<Decimal, Reply> {
     before.ok_or(Reply::NOT_A_FLOAT)?.plus(delta).ok_or(Reply::NOT_A_FLOAT)
 }
 
-/// The values of these keys. If only log time decides whether one has expired, the query goes through the log.
-///
-/// # Errors
-/// What the node says.
-pub async fn look(node: &Node<Store>, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Option<Value>)>, Error> {
-    let asked = keys.clone();
-    let found = node.read(move |store| store.found(asked, wall_time())).await?;
+/// Reads `keys` linearizably. If the expiry of a key is undecided, first advances log time by proposing a query.
+pub(crate) async fn read_values(
+    node: &Node<Store>,
+    keys: Vec<Bytes>,
+) -> Result<Vec<(Bytes, Option<Value>)>, Error> {
+    let requested = keys.clone();
+    let found = node.read(move |store| store.get_many(requested, wall_time())).await?;
     if let Ok(found) = found {
         return Ok(found);
     }
     node.propose_indexed(Step::Query(Query::Exists(keys.clone())).into()).await?;
-    // Should this member's clock run ahead of the log even now, the log counts.
-    let found = node.read(move |store| store.found(keys, LogTime::ZERO)).await?;
+    // If this member's clock is still ahead of the log, log time decides.
+    let found = node.read(move |store| store.get_many(keys, LogTime::ZERO)).await?;
     Ok(found.unwrap_or_default())
 }
 
@@ -151,26 +151,26 @@ mod tests {
     fn decided(change: Change, found: Option<(&'static str, Option<u64>)>) -> (Option<Step>, Reply) {
         let value = |(text, end): (&'static str, Option<u64>)| Value {
             bytes: text.into(),
-            end: end.map(LogTime),
+            expires_at: end.map(LogTime),
             version: 1,
         };
-        Revision { key: "k".into(), change }.decide(found.map(value).as_ref(), LogTime(1000))
+        ReadModifyWrite { key: "k".into(), change }.decide(found.map(value).as_ref(), LogTime(1000))
     }
 
     #[test]
-    fn an_end_replaces_another_as_its_conditions_say() {
-        use ExpireIf::{Ending, Endless, Later, Sooner};
+    fn expire_with_conditions_applies_only_if_all_hold() {
+        use ExpireIf::{Earlier, HasTtl, Later, NoTtl};
         let table: [(&[ExpireIf], Option<u64>, bool); 10] = [
-            (&[Endless], None, true),
-            (&[Endless], Some(5000), false),
-            (&[Ending], None, false),
-            (&[Ending], Some(5000), true),
+            (&[NoTtl], None, true),
+            (&[NoTtl], Some(5000), false),
+            (&[HasTtl], None, false),
+            (&[HasTtl], Some(5000), true),
             (&[Later], None, false),
             (&[Later], Some(1499), true),
             (&[Later], Some(1500), false),
-            (&[Sooner], None, true),
-            (&[Sooner], Some(1500), false),
-            (&[Ending, Sooner], Some(1501), true),
+            (&[Earlier], None, true),
+            (&[Earlier], Some(1500), false),
+            (&[HasTtl, Earlier], Some(1501), true),
         ];
         for (conditions, end, happens) in table {
             let change = Change::Expire { millis: 500, conditions: conditions.to_vec() };
@@ -182,7 +182,7 @@ mod tests {
             );
         }
         assert_eq!(
-            decided(Change::Expire { millis: 500, conditions: vec![Sooner] }, None),
+            decided(Change::Expire { millis: 500, conditions: vec![Earlier] }, None),
             (None, Reply::Integer(0))
         );
     }

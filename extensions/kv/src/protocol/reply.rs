@@ -1,4 +1,4 @@
-//! [`Reply`]: an answer to a client, and its encoding in RESP2 and RESP3.
+//! [`Reply`]: a reply to a Redis client, and its encoding in RESP2 and RESP3.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -7,70 +7,71 @@ use std::io::Write;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate::{Error, Status};
 
-use crate::command::{Refusal, Response};
-use crate::keyspace::cursor_of;
-use crate::request::beginning;
+use crate::protocol::request::truncated;
+use crate::state::command::{Refusal, Response};
+use crate::state::keyspace::cursor_of;
 
-/// One answer. Errors are sentences that begin with a word for programs.
+/// A RESP reply. An error begins with a code such as `ERR`, followed by a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Reply {
+pub(crate) enum Reply {
     Simple(&'static str),
     Error(Cow<'static, str>),
     Integer(i64),
     Bulk(Bytes),
     Nil,
-    /// Where an array was expected.
+    /// Nil in place of an array.
     NilArray,
     Array(Vec<Reply>),
-    /// Things without an order. In RESP2 an array.
+    /// An unordered collection. RESP2 encodes it as an array.
     Set(Vec<Reply>),
-    /// Keys and values. In RESP2 a flat array.
+    /// Keys and values. RESP2 encodes them as a flat array.
     Map(Vec<(Reply, Reply)>),
 }
 
-/// The version of the protocol. A client chooses with HELLO.
+/// The RESP version, which a client selects with HELLO.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Protocol {
+pub(crate) enum Protocol {
     #[default]
     Resp2,
     Resp3,
 }
 
 impl Reply {
-    pub const OK: Self = Self::Simple("OK");
-    pub const SYNTAX_ERROR: Self = Self::fixed("ERR syntax error");
-    pub const NOT_AN_INTEGER: Self = Self::fixed("ERR value is not an integer or out of range");
-    pub const NOT_A_FLOAT: Self = Self::fixed("ERR value is not a valid float");
-    pub const TOO_LONG: Self = Self::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    pub(crate) const OK: Self = Self::Simple("OK");
+    pub(crate) const SYNTAX_ERROR: Self = Self::fixed("ERR syntax error");
+    pub(crate) const NOT_AN_INTEGER: Self = Self::fixed("ERR value is not an integer or out of range");
+    pub(crate) const NOT_A_FLOAT: Self = Self::fixed("ERR value is not a valid float");
+    pub(crate) const TOO_LONG: Self =
+        Self::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
-    /// An error with a fixed text.
-    pub const fn fixed(text: &'static str) -> Self {
+    /// Returns an error with a static text.
+    pub(crate) const fn fixed(text: &'static str) -> Self {
         Self::Error(Cow::Borrowed(text))
     }
 
-    /// An error with a text made up for the occasion.
-    pub fn error(text: impl Into<String>) -> Self {
+    /// Returns an error with a text that is built at run time.
+    pub(crate) fn error(text: impl Into<String>) -> Self {
         Self::Error(Cow::Owned(text.into()))
     }
 
-    /// A bulk string.
-    pub fn text(text: impl Into<Bytes>) -> Self {
+    /// Returns a bulk string.
+    pub(crate) fn text(text: impl Into<Bytes>) -> Self {
         Self::Bulk(text.into())
     }
 
-    /// How many there are of something.
-    pub fn count(count: impl TryInto<i64>) -> Self {
+    /// Returns `count` as an integer reply, saturating at `i64::MAX`.
+    pub(crate) fn count(count: impl TryInto<i64>) -> Self {
         Self::Integer(count.try_into().unwrap_or(i64::MAX))
     }
 
-    /// Appends the byte form.
-    pub fn write(&self, protocol: Protocol, out: &mut BytesMut) {
+    /// Appends the encoded reply to `out`.
+    pub(crate) fn write(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {
             Self::Simple(text) => line(out, b'+', text.as_bytes()),
             Self::Error(text) => error_line(out, text),
-            Self::Integer(integer) => head(out, b':', *integer),
+            Self::Integer(integer) => header(out, b':', *integer),
             Self::Bulk(bytes) => {
-                head(out, b'$', bytes.len());
+                header(out, b'$', bytes.len());
                 out.reserve(bytes.len() + 2);
                 out.put_slice(bytes);
                 out.put_slice(b"\r\n");
@@ -80,15 +81,15 @@ impl Reply {
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),
             Self::Array(replies) | Self::Set(replies) => {
                 let is_set = protocol == Protocol::Resp3 && matches!(self, Self::Set(_));
-                head(out, if is_set { b'~' } else { b'*' }, replies.len());
+                header(out, if is_set { b'~' } else { b'*' }, replies.len());
                 for reply in replies {
                     reply.write(protocol, out);
                 }
             }
             Self::Map(pairs) => {
                 match protocol {
-                    Protocol::Resp2 => head(out, b'*', pairs.len() * 2),
-                    Protocol::Resp3 => head(out, b'%', pairs.len()),
+                    Protocol::Resp2 => header(out, b'*', pairs.len() * 2),
+                    Protocol::Resp3 => header(out, b'%', pairs.len()),
                 }
                 for (key, value) in pairs {
                     key.write(protocol, out);
@@ -106,12 +107,12 @@ fn line(out: &mut BytesMut, kind: u8, text: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
-fn head(out: &mut BytesMut, kind: u8, number: impl Display) {
+fn header(out: &mut BytesMut, kind: u8, number: impl Display) {
     out.put_u8(kind);
-    write!(out.writer(), "{number}\r\n").expect("a buffer in memory takes everything");
+    write!(out.writer(), "{number}\r\n").expect("writing to memory cannot fail");
 }
 
-/// An error is one line, whatever a client's bytes have brought into it.
+/// Appends an error. Replaces line breaks with spaces, because the text may quote a client's input.
 fn error_line(out: &mut BytesMut, text: &str) {
     let start = out.len() + 1;
     line(out, b'-', text.as_bytes());
@@ -154,8 +155,8 @@ impl From<Response> for Reply {
     }
 }
 
-/// The first word tells a client what to do: after CLUSTERDOWN the command did not happen and may be sent again, after
-/// TIMEOUT it may have happened.
+/// Maps a node's error to an error code. After CLUSTERDOWN the command was not applied, and the client may retry. After TIMEOUT the
+/// command may have been applied.
 impl From<Error> for Reply {
     fn from(error: Error) -> Self {
         match error {
@@ -166,18 +167,18 @@ impl From<Error> for Reply {
     }
 }
 
-/// The longest reason in an error.
+/// Maximum size in bytes of the explanation that [`no_leader_suffix`] appends to an error.
 const REASON_BYTES_MAX: usize = 1024;
 
 impl Reply {
-    /// An error of a node with this status.
-    pub fn of_node(error: Error, status: &Status) -> Self {
+    /// Converts a node's error. If there is no leader, appends the cause from `status`.
+    pub(crate) fn of_node(error: Error, status: &Status) -> Self {
         Self::explained(error, || status.why_no_leader())
     }
 
-    /// An error. If there is no leader, it says why, and what to do.
-    pub fn explained(error: Error, why_no_leader: impl FnOnce() -> Option<String>) -> Self {
-        let reason = reason(&error, why_no_leader);
+    /// Converts an error. If there is no leader, appends the cause and the remedy from `why_no_leader`.
+    pub(crate) fn explained(error: Error, why_no_leader: impl FnOnce() -> Option<String>) -> Self {
+        let reason = no_leader_suffix(&error, why_no_leader);
         match Self::from(error) {
             Self::Error(text) => Self::error(format!("{text}{reason}")),
             other => other,
@@ -185,12 +186,12 @@ impl Reply {
     }
 }
 
-/// The reason that is appended to an error if there is no leader.
-pub fn reason(error: &Error, why_no_leader: impl FnOnce() -> Option<String>) -> String {
+/// Returns the explanation to append to a `NoLeader` error. Returns an empty string for other errors.
+pub(crate) fn no_leader_suffix(error: &Error, why_no_leader: impl FnOnce() -> Option<String>) -> String {
     let Error::NoLeader { removed: None, .. } = error else { return String::new() };
     let Some(reason) = why_no_leader() else { return String::new() };
     let cut = if reason.len() > REASON_BYTES_MAX { " ..." } else { "" };
-    format!("; {}{cut}", beginning(reason.as_bytes(), REASON_BYTES_MAX))
+    format!("; {}{cut}", truncated(reason.as_bytes(), REASON_BYTES_MAX))
 }
 
 #[cfg(test)]
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_encoded_as_the_protocol_specifies() {
+    fn write_each_reply_matches_resp2_and_resp3() {
         let map = Reply::Map(vec![(Reply::text("a"), Reply::Integer(-1)), (Reply::text("b"), Reply::Nil)]);
         let table = [
             (Reply::OK, "+OK\r\n", "+OK\r\n"),
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_word_of_an_error_says_whether_it_may_have_happened() {
+    fn error_code_is_timeout_only_if_outcome_unknown() {
         let first_word = |error: Error| match Reply::from(error) {
             Reply::Error(text) => text.split(' ').next().unwrap_or_default().to_owned(),
             other => panic!("{other:?}"),

@@ -1,34 +1,36 @@
-//! [`Wording`]: how the store's answer is converted for the client. With it, Redis commands without a counterpart in the log are made of others.
+//! [`ReplyFormat`]: derives the reply to a Redis command from the response to the store command that implements it.
 
 use bytes::Bytes;
 use quorate::LogTime;
 
-use crate::command::{Response, Unit};
-use crate::reply::Reply;
+use crate::protocol::reply::Reply;
+use crate::state::command::{Response, Unit};
 
-/// The conversion of a store's answer.
+/// The conversion of a store's response to a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub enum Wording {
-    /// It is sent unchanged.
+pub(crate) enum ReplyFormat {
+    /// The response, unchanged.
     #[default]
     Plain,
-    /// GETRANGE: of a value the part from here to there; a negative place counts from its end.
-    Part { first: i64, last: i64 },
-    /// EXPIRETIME, PEXPIRETIME: when a time to live, which is answered in milliseconds, is over.
-    End(Unit),
-    /// Of several steps, what the first one was answered.
+    /// GETRANGE: the inclusive byte range of a value. A negative index counts from the end.
+    Range { first: i64, last: i64 },
+    /// EXPIRETIME, PEXPIRETIME: the Unix time of expiry, computed from a TTL in milliseconds.
+    Expiry(Unit),
+    /// The response to the first of several steps.
     First,
-    /// MSETNX: whether it took place.
-    Happened,
+    /// MSETNX: 1 if the transaction was applied, and 0 otherwise.
+    Applied,
 }
 
-impl Wording {
-    /// The reply to the client. The store answered at `time`.
-    pub fn reply(self, response: Response, time: LogTime) -> Reply {
+impl ReplyFormat {
+    /// Converts `response`, which the store produced at `time`.
+    pub(crate) fn reply(self, response: Response, time: LogTime) -> Reply {
         match (self, response) {
-            (Self::Part { first, last }, Response::Value(value)) => Reply::Bulk(part(&value, first, last)),
-            (Self::Part { .. }, Response::Nil) => Reply::text(""),
-            (Self::End(unit), Response::Integer(left)) if left >= 0 => {
+            (Self::Range { first, last }, Response::Value(value)) => {
+                Reply::Bulk(byte_range(&value, first, last))
+            }
+            (Self::Range { .. }, Response::Nil) => Reply::text(""),
+            (Self::Expiry(unit), Response::Integer(left)) if left >= 0 => {
                 let end = left.saturating_add_unsigned(time.0);
                 Reply::Integer(match unit {
                     Unit::Seconds => end.saturating_add(500) / 1000,
@@ -38,20 +40,20 @@ impl Wording {
             (Self::First, Response::Many(responses)) => {
                 responses.into_iter().next().map_or(Reply::Nil, Reply::from)
             }
-            (Self::Happened, Response::Many(_)) => Reply::Integer(1),
-            (Self::Happened, Response::Aborted) => Reply::Integer(0),
+            (Self::Applied, Response::Many(_)) => Reply::Integer(1),
+            (Self::Applied, Response::Aborted) => Reply::Integer(0),
             (_, response) => response.into(),
         }
     }
 }
 
-fn part(value: &Bytes, first: i64, last: i64) -> Bytes {
+fn byte_range(value: &Bytes, first: i64, last: i64) -> Bytes {
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
     if first < 0 && last < 0 && first > last {
         return Bytes::new();
     }
-    let place = |from_end: i64| if from_end < 0 { (length + from_end).max(0) } else { from_end };
-    let (first, last) = (place(first), place(last).min(length - 1));
+    let position = |from_end: i64| if from_end < 0 { (length + from_end).max(0) } else { from_end };
+    let (first, last) = (position(first), position(last).min(length - 1));
     match (usize::try_from(first), usize::try_from(last)) {
         (Ok(first), Ok(last)) if first <= last => value.slice(first..=last),
         _ => Bytes::new(),

@@ -1,52 +1,52 @@
-//! [`Request`]: what a client asks for, read from its words by the table of commands.
+//! [`Request`]: a parsed Redis command, and the command table that parses it.
 
 use bytes::Bytes;
 
-use crate::absent;
-use crate::admin::{self, AdminRequest};
-use crate::command::{Command, Query, Step, Unit};
-use crate::grammar::{self, Read, Words};
-use crate::lifetime;
-use crate::limits::Limits;
-use crate::reply::Reply;
-use crate::revision::Revision;
-use crate::transaction::{Boundary, Queue};
-use crate::wording::Wording;
+use crate::protocol::admin::{self, AdminRequest};
+use crate::protocol::grammar::{self, Parsed, Words};
+use crate::protocol::limits::Limits;
+use crate::protocol::read_modify_write::ReadModifyWrite;
+use crate::protocol::reply::Reply;
+use crate::protocol::reply_format::ReplyFormat;
+use crate::protocol::transaction::{Queue, TransactionControl};
+use crate::protocol::ttl;
+use crate::protocol::unsupported;
+use crate::state::command::{Command, Query, Step, Unit};
 
-/// What is to be done about a client's command.
+/// The action that the server takes for a client's command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Request {
-    /// Nothing: this is the answer.
-    Answered(Reply),
-    /// Ask the store, and tell what it answers in these words.
-    Query(Query, Wording),
-    /// Change the store.
+pub(crate) enum Request {
+    /// The reply is known already.
+    Ready(Reply),
+    /// A read of the store, and the format of its reply.
+    Query(Query, ReplyFormat),
+    /// A single write.
     Step(Step),
-    /// Change it in several steps at once.
+    /// Several steps that are applied atomically.
     Composed(Composed),
-    /// Change it after a look at what is there.
-    Revision(Revision),
-    /// It concerns the connection or the node, so the [`Session`](crate::session::Session) sees to it.
+    /// A write that depends on a prior read.
+    ReadModifyWrite(ReadModifyWrite),
+    /// A command about the connection or the node, which [`Session`](crate::server::session::Session) executes.
     Session(Vec<Bytes>),
-    /// It concerns the cluster.
+    /// An ADMIN command.
     Admin(AdminRequest),
-    /// It begins, ends or guards a transaction.
-    Boundary(Boundary),
-    /// Carry out a transaction.
+    /// MULTI, EXEC, DISCARD, WATCH or UNWATCH.
+    TransactionControl(TransactionControl),
+    /// EXEC of the queued commands.
     Execute(Queue),
-    /// There will be no transaction, and this is the answer.
-    Abandon(Reply),
-    /// No such command, or not with so many words; this is the answer.
+    /// EXEC of a transaction in which a command was rejected, with the error reply.
+    Abort(Reply),
+    /// An unknown, malformed or forbidden command, with the error reply. Inside MULTI, a rejection fails the transaction.
     Rejected(Reply),
 }
 
-/// A command that the log has no word for, made of those that it has: steps with nothing between them.
+/// A Redis command that has no [`Step`] of its own, expressed as a transaction of steps.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Composed {
-    /// If one of these keys is there, nothing happens.
+pub(crate) struct Composed {
+    /// Keys that must not exist. If any of them exists, no step is applied.
     pub absent: Vec<Bytes>,
     pub steps: Vec<Step>,
-    pub wording: Wording,
+    pub reply_format: ReplyFormat,
 }
 
 impl From<Composed> for Command {
@@ -56,30 +56,30 @@ impl From<Composed> for Command {
     }
 }
 
-/// A command that this server knows.
-pub struct Entry {
+/// A row of the command table.
+pub(crate) struct Entry {
     pub name: &'static str,
-    /// How many words it has, itself among them; a negative number is a minimum.
+    /// Number of words, including the name. A negative arity is a minimum.
     pub arity: i64,
     pub flag: Flag,
-    /// Its first and last key among its words, and from key to key; what COMMAND says.
+    /// The positions of the first and the last key, and the step between keys, as COMMAND reports them.
     pub keys: [i64; 3],
-    read: Grammar,
+    parse: ArgumentParser,
 }
 
-/// Reads the words of one command.
-type Grammar = fn(&Words<'_>) -> Read;
+/// The argument parser of a command.
+type ArgumentParser = fn(&Words<'_>) -> Parsed;
 
-/// What kind of command it is, as COMMAND says it.
+/// The flag of a command, as COMMAND reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Flag {
+pub(crate) enum Flag {
     ReadOnly,
     Write,
     Fast,
 }
 
 impl Flag {
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::ReadOnly => "readonly",
             Self::Write => "write",
@@ -87,8 +87,8 @@ impl Flag {
         }
     }
 
-    /// The same among the categories of permissions.
-    pub const fn category(self) -> &'static str {
+    /// Returns the ACL category that corresponds to the flag.
+    pub(crate) const fn category(self) -> &'static str {
         match self {
             Self::ReadOnly => "@read",
             Self::Write => "@write",
@@ -101,23 +101,23 @@ const NO_KEYS: [i64; 3] = [0, 0, 0];
 const ONE_KEY: [i64; 3] = [1, 1, 1];
 const ALL_KEYS: [i64; 3] = [1, -1, 1];
 
-const fn entry(name: &'static str, arity: i64, flag: Flag, keys: [i64; 3], read: Grammar) -> Entry {
-    Entry { name, arity, flag, keys, read }
+const fn entry(name: &'static str, arity: i64, flag: Flag, keys: [i64; 3], parse: ArgumentParser) -> Entry {
+    Entry { name, arity, flag, keys, parse }
 }
 
-#[allow(clippy::unnecessary_wraps, reason = "the table has room for refusals")]
-fn query(query: Query) -> Read {
-    Ok(Request::Query(query, Wording::Plain))
+#[allow(clippy::unnecessary_wraps, reason = "the signature of a parser in the table")]
+fn query(query: Query) -> Parsed {
+    Ok(Request::Query(query, ReplyFormat::Plain))
 }
 
-/// It concerns the connection or the node.
-#[allow(clippy::unnecessary_wraps, reason = "the table has room for refusals")]
-fn session(words: &Words<'_>) -> Read {
+/// Passes the command to the session unparsed.
+#[allow(clippy::unnecessary_wraps, reason = "the signature of a parser in the table")]
+fn session(words: &Words<'_>) -> Parsed {
     Ok(Request::Session(words.list.to_vec()))
 }
 
-/// Every command there is, the frequent ones first.
-pub const TABLE: &[Entry] = &[
+/// All supported commands. Lookup is linear, so frequent commands come first.
+pub(crate) const TABLE: &[Entry] = &[
     entry("get", 2, Flag::ReadOnly, ONE_KEY, |words| query(Query::Get(words.key(1)?))),
     entry("set", -3, Flag::Write, ONE_KEY, grammar::set),
     entry("incr", 2, Flag::Write, ONE_KEY, |words| grammar::add(words, 1)),
@@ -134,41 +134,51 @@ pub const TABLE: &[Entry] = &[
     entry("decrby", 3, Flag::Write, ONE_KEY, grammar::subtract),
     entry("append", 3, Flag::Write, ONE_KEY, grammar::append),
     entry("strlen", 2, Flag::ReadOnly, ONE_KEY, |words| query(Query::Length(words.key(1)?))),
-    entry("setex", 4, Flag::Write, ONE_KEY, lifetime::set_for),
-    entry("expire", -3, Flag::Write, ONE_KEY, lifetime::expire),
-    entry("pexpire", -3, Flag::Write, ONE_KEY, lifetime::expire),
-    entry("ttl", 2, Flag::ReadOnly, ONE_KEY, |words| lifetime::left(words, Unit::Seconds, Wording::Plain)),
-    entry("pttl", 2, Flag::ReadOnly, ONE_KEY, |words| lifetime::left(words, Unit::Millis, Wording::Plain)),
+    entry("setex", 4, Flag::Write, ONE_KEY, ttl::set_for),
+    entry("expire", -3, Flag::Write, ONE_KEY, ttl::expire),
+    entry("pexpire", -3, Flag::Write, ONE_KEY, ttl::expire),
+    entry("ttl", 2, Flag::ReadOnly, ONE_KEY, |words| {
+        ttl::time_to_live(words, Unit::Seconds, ReplyFormat::Plain)
+    }),
+    entry("pttl", 2, Flag::ReadOnly, ONE_KEY, |words| {
+        ttl::time_to_live(words, Unit::Millis, ReplyFormat::Plain)
+    }),
     entry("persist", 2, Flag::Write, ONE_KEY, |words| {
         Ok(Request::Step(Step::Persist { key: words.key(1)? }))
     }),
     entry("unlink", -2, Flag::Write, ALL_KEYS, |words| Ok(Request::Step(Step::Delete(words.keys()?)))),
     entry("getdel", 2, Flag::Write, ONE_KEY, grammar::get_and_delete),
-    entry("getex", -2, Flag::Write, ONE_KEY, lifetime::get_and_expire),
-    entry("psetex", 4, Flag::Write, ONE_KEY, lifetime::set_for),
+    entry("getex", -2, Flag::Write, ONE_KEY, ttl::get_and_expire),
+    entry("psetex", 4, Flag::Write, ONE_KEY, ttl::set_for),
     entry("msetnx", -3, Flag::Write, [1, -1, 2], grammar::set_many_if_absent),
-    entry("getrange", 4, Flag::ReadOnly, ONE_KEY, grammar::part),
-    entry("substr", 4, Flag::ReadOnly, ONE_KEY, grammar::part),
-    entry("setrange", 4, Flag::Write, ONE_KEY, grammar::overwrite),
+    entry("getrange", 4, Flag::ReadOnly, ONE_KEY, grammar::get_range),
+    entry("substr", 4, Flag::ReadOnly, ONE_KEY, grammar::get_range),
+    entry("setrange", 4, Flag::Write, ONE_KEY, grammar::set_range),
     entry("incrbyfloat", 3, Flag::Write, ONE_KEY, grammar::increment_by_decimal),
-    entry("expireat", -3, Flag::Write, ONE_KEY, lifetime::expire),
-    entry("pexpireat", -3, Flag::Write, ONE_KEY, lifetime::expire),
-    entry("expiretime", 2, Flag::ReadOnly, ONE_KEY, |words| lifetime::end(words, Unit::Seconds)),
-    entry("pexpiretime", 2, Flag::ReadOnly, ONE_KEY, |words| lifetime::end(words, Unit::Millis)),
+    entry("expireat", -3, Flag::Write, ONE_KEY, ttl::expire),
+    entry("pexpireat", -3, Flag::Write, ONE_KEY, ttl::expire),
+    entry("expiretime", 2, Flag::ReadOnly, ONE_KEY, |words| ttl::expire_time(words, Unit::Seconds)),
+    entry("pexpiretime", 2, Flag::ReadOnly, ONE_KEY, |words| ttl::expire_time(words, Unit::Millis)),
     entry("touch", -2, Flag::ReadOnly, ALL_KEYS, |words| query(Query::Exists(words.keys()?))),
     entry("keys", 2, Flag::ReadOnly, NO_KEYS, |words| query(Query::Keys(words.key(1)?))),
     entry("scan", -2, Flag::ReadOnly, NO_KEYS, grammar::scan),
-    entry("multi", 1, Flag::Fast, NO_KEYS, |_| Ok(Request::Boundary(Boundary::Multi))),
-    entry("exec", 1, Flag::Write, NO_KEYS, |_| Ok(Request::Boundary(Boundary::Exec))),
-    entry("discard", 1, Flag::Fast, NO_KEYS, |_| Ok(Request::Boundary(Boundary::Discard))),
-    entry("watch", -2, Flag::Fast, ALL_KEYS, |words| Ok(Request::Boundary(Boundary::Watch(words.keys()?)))),
-    entry("unwatch", 1, Flag::Fast, NO_KEYS, |_| Ok(Request::Boundary(Boundary::Unwatch))),
+    entry("multi", 1, Flag::Fast, NO_KEYS, |_| Ok(Request::TransactionControl(TransactionControl::Multi))),
+    entry("exec", 1, Flag::Write, NO_KEYS, |_| Ok(Request::TransactionControl(TransactionControl::Exec))),
+    entry("discard", 1, Flag::Fast, NO_KEYS, |_| {
+        Ok(Request::TransactionControl(TransactionControl::Discard))
+    }),
+    entry("watch", -2, Flag::Fast, ALL_KEYS, |words| {
+        Ok(Request::TransactionControl(TransactionControl::Watch(words.keys()?)))
+    }),
+    entry("unwatch", 1, Flag::Fast, NO_KEYS, |_| {
+        Ok(Request::TransactionControl(TransactionControl::Unwatch))
+    }),
     entry("dbsize", 1, Flag::ReadOnly, NO_KEYS, |_| query(Query::Count)),
     entry("type", 2, Flag::ReadOnly, ONE_KEY, |words| query(Query::Type(words.key(1)?))),
     entry("flushall", -1, Flag::Write, NO_KEYS, grammar::clear),
     entry("flushdb", -1, Flag::Write, NO_KEYS, grammar::clear),
-    entry("time", 1, Flag::Fast, NO_KEYS, |_| Ok(Request::Answered(grammar::time()))),
-    entry("echo", 2, Flag::Fast, NO_KEYS, |words| Ok(Request::Answered(Reply::Bulk(words.list[1].clone())))),
+    entry("time", 1, Flag::Fast, NO_KEYS, |_| Ok(Request::Ready(grammar::time()))),
+    entry("echo", 2, Flag::Fast, NO_KEYS, |words| Ok(Request::Ready(Reply::Bulk(words.list[1].clone())))),
     entry("select", 2, Flag::Fast, NO_KEYS, grammar::select),
     entry("info", -1, Flag::Fast, NO_KEYS, session),
     entry("command", -1, Flag::Fast, NO_KEYS, session),
@@ -179,18 +189,18 @@ pub const TABLE: &[Entry] = &[
     entry("cluster", -2, Flag::Fast, NO_KEYS, |_| Err(grammar::NO_CLUSTER)),
     entry("readonly", 1, Flag::Fast, NO_KEYS, session),
     entry("readwrite", 1, Flag::Fast, NO_KEYS, session),
-    entry("admin", -1, Flag::Fast, NO_KEYS, admin::read),
+    entry("admin", -1, Flag::Fast, NO_KEYS, admin::parse),
     entry("quit", -1, Flag::Fast, NO_KEYS, session),
 ];
 
-/// The command of this name, in whatever case it is written.
-pub fn find(name: &[u8]) -> Option<&'static Entry> {
+/// Returns the command `name`, ignoring case.
+pub(crate) fn find(name: &[u8]) -> Option<&'static Entry> {
     TABLE.iter().find(|entry| entry.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
 impl Request {
-    /// Reads a client's words. What is wrong with them is answered at once.
-    pub fn read(words: &[Bytes], limits: &Limits) -> Self {
+    /// Parses a command. Invalid input yields a request that carries the error reply.
+    pub(crate) fn parse(words: &[Bytes], limits: &Limits) -> Self {
         let Some((name, arguments)) = words.split_first() else {
             return Self::Rejected(unknown(b"", &[]));
         };
@@ -199,33 +209,35 @@ impl Request {
         if count != entry.arity && (entry.arity > 0 || count < -entry.arity) {
             return Self::Rejected(wrong_arity(entry.name));
         }
-        (entry.read)(&Words { list: words, limits }).unwrap_or_else(Self::Answered)
+        (entry.parse)(&Words { list: words, limits }).unwrap_or_else(Self::Ready)
     }
 }
 
-pub fn wrong_arity(name: &str) -> Reply {
+pub(crate) fn wrong_arity(name: &str) -> Reply {
     Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
 }
 
-/// How much of a client's own words an error repeats, in bytes.
-const REPEATED_BYTES_MAX: usize = 128;
+/// Maximum number of bytes of a client's input that an error quotes.
+const QUOTED_BYTES_MAX: usize = 128;
 
 fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
-    if let Some(reply) = absent::named(name) {
+    if let Some(reply) = unsupported::error_for(name) {
         return reply;
     }
-    let mut repeated = String::new();
+    let mut quoted = String::new();
     for argument in arguments {
-        let Some(room) = REPEATED_BYTES_MAX.checked_sub(repeated.len()).filter(|room| *room > 0) else {
+        let Some(remaining_bytes) =
+            QUOTED_BYTES_MAX.checked_sub(quoted.len()).filter(|remaining_bytes| *remaining_bytes > 0)
+        else {
             break;
         };
-        repeated.extend(["'", &beginning(argument, room), "' "]);
+        quoted.extend(["'", &truncated(argument, remaining_bytes), "' "]);
     }
-    let name = beginning(name, REPEATED_BYTES_MAX);
-    Reply::error(format!("ERR unknown command '{name}', with args beginning with: {repeated}"))
+    let name = truncated(name, QUOTED_BYTES_MAX);
+    Reply::error(format!("ERR unknown command '{name}', with args beginning with: {quoted}"))
 }
 
-/// At most the first `bytes_max` bytes, as text.
-pub fn beginning(bytes: &[u8], bytes_max: usize) -> String {
+/// Returns at most the first `bytes_max` bytes, as text.
+pub(crate) fn truncated(bytes: &[u8], bytes_max: usize) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)]).into_owned()
 }

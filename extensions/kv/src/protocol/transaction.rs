@@ -1,82 +1,87 @@
-//! [`Transaction`]: the commands of a client since MULTI, to be carried out together by EXEC.
+//! [`Transaction`]: queues the commands of a client from MULTI to EXEC.
 //!
-//! All of it becomes one command of the store, and so one place in the log: nothing comes between, and after a crash
-//! there is all of it or nothing. What a client watches is compared at that place, too.
+//! The queued commands become a single store command. So the transaction is isolated, and atomic across crashes. The store compares the
+//! versions of watched keys when it applies that command.
 
 use bytes::Bytes;
 use quorate::LogTime;
 
-use crate::command::{Response, Step};
-use crate::limits::Limits;
-use crate::reply::Reply;
-use crate::request::Request;
-use crate::wording::Wording;
+use crate::protocol::limits::Limits;
+use crate::protocol::reply::Reply;
+use crate::protocol::reply_format::ReplyFormat;
+use crate::protocol::request::Request;
+use crate::state::command::{Response, Step};
 
-/// A word that begins, ends or guards a transaction.
+/// A command that controls a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Boundary {
+pub(crate) enum TransactionControl {
     Multi,
     Exec,
     Discard,
-    /// The transaction to come does not take place if one of these keys changes before it.
+    /// Aborts the next transaction if any of these keys changes before EXEC.
     Watch(Vec<Bytes>),
     Unwatch,
 }
 
-/// The transaction of one connection, between MULTI and EXEC.
+/// The transaction state of a connection.
 #[derive(Debug, Default)]
-pub struct Transaction {
+pub(crate) struct Transaction {
     open: Option<Queue>,
 }
 
-/// What is to be carried out.
+/// The commands queued since MULTI.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Queue {
+pub(crate) struct Queue {
     pub steps: Vec<Step>,
-    /// What each word of the client is answered.
-    pub frame: Vec<Part>,
+    /// The source of the reply to each queued command.
+    pub queued_replies: Vec<QueuedReply>,
     bytes: usize,
     failed: bool,
 }
 
-/// The answer to one word in a transaction.
+/// The source of the reply to a queued command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Part {
+pub(crate) enum QueuedReply {
     Known(Reply),
-    /// The store answers one step.
-    Step(Wording),
-    /// The store answers so many steps.
-    Steps(usize, Wording),
+    /// The response to 1 step.
+    Step(ReplyFormat),
+    /// The responses to the given number of steps.
+    Steps(usize, ReplyFormat),
 }
 
 const EXEC_ABORTED: Reply = Reply::fixed("EXECABORT Transaction discarded because of previous errors.");
 
 fn error(text: &'static str) -> Request {
-    Request::Answered(Reply::Error(text.into()))
+    Request::Ready(Reply::Error(text.into()))
 }
 
 impl Transaction {
-    /// Takes up a request of so many bytes: what is to be done about it now.
-    pub fn take_up(&mut self, request: Request, bytes: usize, limits: &Limits) -> Request {
+    /// Passes a request of `bytes` bytes through the transaction state. Returns the request to execute now, which inside MULTI is usually the
+    /// reply QUEUED.
+    pub(crate) fn handle(&mut self, request: Request, bytes: usize, limits: &Limits) -> Request {
         match (&mut self.open, request) {
-            (open @ None, Request::Boundary(Boundary::Multi)) => {
+            (open @ None, Request::TransactionControl(TransactionControl::Multi)) => {
                 *open = Some(Queue::default());
-                Request::Answered(Reply::OK)
+                Request::Ready(Reply::OK)
             }
-            (None, Request::Boundary(Boundary::Exec)) => error("ERR EXEC without MULTI"),
-            (None, Request::Boundary(Boundary::Discard)) => error("ERR DISCARD without MULTI"),
+            (None, Request::TransactionControl(TransactionControl::Exec)) => error("ERR EXEC without MULTI"),
+            (None, Request::TransactionControl(TransactionControl::Discard)) => {
+                error("ERR DISCARD without MULTI")
+            }
             (None, request) => request,
-            (Some(_), Request::Boundary(Boundary::Multi)) => error("ERR MULTI calls can not be nested"),
-            (Some(_), Request::Boundary(Boundary::Watch(_))) => {
+            (Some(_), Request::TransactionControl(TransactionControl::Multi)) => {
+                error("ERR MULTI calls can not be nested")
+            }
+            (Some(_), Request::TransactionControl(TransactionControl::Watch(_))) => {
                 error("ERR WATCH inside MULTI is not allowed")
             }
-            (open, Request::Boundary(Boundary::Discard)) => {
+            (open, Request::TransactionControl(TransactionControl::Discard)) => {
                 *open = None;
-                Request::Boundary(Boundary::Unwatch)
+                Request::TransactionControl(TransactionControl::Unwatch)
             }
-            (open, Request::Boundary(Boundary::Exec)) => {
+            (open, Request::TransactionControl(TransactionControl::Exec)) => {
                 let queue = open.take().unwrap_or_default();
-                if queue.failed { Request::Abandon(EXEC_ABORTED) } else { Request::Execute(queue) }
+                if queue.failed { Request::Abort(EXEC_ABORTED) } else { Request::Execute(queue) }
             }
             (Some(queue), request) => queue.push(request, bytes, limits),
         }
@@ -90,52 +95,54 @@ impl Queue {
             self.failed = true;
             let bytes_max = limits.request_bytes_max;
             let text = format!("ERR a transaction takes at most {bytes_max} bytes of commands; split it");
-            return Request::Answered(Reply::error(text));
+            return Request::Ready(Reply::error(text));
         }
         let part = match request {
-            Request::Query(query, wording) => {
+            Request::Query(query, reply_format) => {
                 self.steps.push(Step::Query(query));
-                Part::Step(wording)
+                QueuedReply::Step(reply_format)
             }
             Request::Step(step) => {
                 self.steps.push(step);
-                Part::Step(Wording::Plain)
+                QueuedReply::Step(ReplyFormat::Plain)
             }
             Request::Composed(composed) if composed.absent.is_empty() => {
                 let count = composed.steps.len();
                 self.steps.extend(composed.steps);
-                Part::Steps(count, composed.wording)
+                QueuedReply::Steps(count, composed.reply_format)
             }
-            Request::Boundary(_) => Part::Known(Reply::OK),
-            Request::Answered(reply) => Part::Known(reply),
+            Request::TransactionControl(_) => QueuedReply::Known(Reply::OK),
+            Request::Ready(reply) => QueuedReply::Known(reply),
             Request::Session(words) if words[0].eq_ignore_ascii_case(b"quit") => {
                 return Request::Session(words);
             }
-            Request::Session(_) | Request::Admin(_) | Request::Composed(_) | Request::Revision(_) => {
+            Request::Session(_) | Request::Admin(_) | Request::Composed(_) | Request::ReadModifyWrite(_) => {
                 self.failed = true;
                 return error("ERR Command not allowed inside a transaction");
             }
             Request::Rejected(reply) => {
                 self.failed = true;
-                return Request::Answered(reply);
+                return Request::Ready(reply);
             }
-            ended @ (Request::Execute(_) | Request::Abandon(_)) => return ended,
+            ended @ (Request::Execute(_) | Request::Abort(_)) => return ended,
         };
-        self.frame.push(part);
-        Request::Answered(Reply::Simple("QUEUED"))
+        self.queued_replies.push(part);
+        Request::Ready(Reply::Simple("QUEUED"))
     }
 }
 
-/// The answer to EXEC: one answer for each word that was queued.
-pub fn framed(frame: Vec<Part>, response: Response, time: LogTime) -> Reply {
+/// Builds the reply to EXEC, with an element for each queued command.
+pub(crate) fn exec_reply(queued_replies: Vec<QueuedReply>, response: Response, time: LogTime) -> Reply {
     let Response::Many(responses) = response else { return response.into() };
     let mut responses = responses.into_iter();
-    let answers = frame.into_iter().map(|part| match part {
-        Part::Known(reply) => reply,
-        Part::Step(wording) => wording.reply(responses.next().unwrap_or(Response::Nil), time),
-        Part::Steps(count, wording) => {
-            wording.reply(Response::Many(responses.by_ref().take(count).collect()), time)
+    let replies = queued_replies.into_iter().map(|part| match part {
+        QueuedReply::Known(reply) => reply,
+        QueuedReply::Step(reply_format) => {
+            reply_format.reply(responses.next().unwrap_or(Response::Nil), time)
+        }
+        QueuedReply::Steps(count, reply_format) => {
+            reply_format.reply(Response::Many(responses.by_ref().take(count).collect()), time)
         }
     });
-    Reply::Array(answers.collect())
+    Reply::Array(replies.collect())
 }

@@ -1,34 +1,33 @@
-//! The commands about a key's time to live, and the options EX, PX, EXAT and PXAT that others share.
+//! Parsers for the TTL commands, and for the options EX, PX, EXAT and PXAT.
 //!
-//! The log knows lifetimes only, counted from its own time on. A date is turned into one here, by the clock of the member that
-//! the client talks to; the log's time is taken from the same clock when the command is proposed, milliseconds later.
+//! The log contains only TTLs relative to log time. An absolute time is converted to a TTL here, with the wall clock of this member. The log
+//! time of the command is read from the same clock milliseconds later, when the command is proposed.
 
 use bytes::Bytes;
 
 use crate::clock::wall_time;
-use crate::command::{Lifetime, Query, Set, Step, Unit};
-use crate::grammar::{Read, Words, number};
-use crate::reply::Reply;
-use crate::request::{Composed, Request};
-use crate::revision::{Change, ExpireIf, Revision};
-use crate::wording::Wording;
+use crate::protocol::grammar::{Parsed, Words, number};
+use crate::protocol::read_modify_write::{Change, ExpireIf, ReadModifyWrite};
+use crate::protocol::reply::Reply;
+use crate::protocol::reply_format::ReplyFormat;
+use crate::protocol::request::{Composed, Request};
+use crate::state::command::{Lifetime, Query, Set, Step, Unit};
 
-/// The longest a key may live, in milliseconds. Less than what an integer holds by more than a date takes, so that no
-/// end is beyond counting.
+/// Maximum TTL in milliseconds. The margin below `i64::MAX` exceeds the Unix time, so an expiry time cannot overflow.
 const LIFETIME_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
 
-/// How a client names the end of a key.
+/// The form in which a client gives an expiry time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum End {
-    /// In so many seconds, or milliseconds.
+pub(crate) enum Expiry {
+    /// Relative to now.
     In(Unit),
-    /// So many seconds, or milliseconds, after the beginning of 1970.
+    /// Relative to the Unix epoch.
     At(Unit),
 }
 
-impl End {
-    /// What an option of SET and GETEX says.
-    pub fn of_option(option: &[u8]) -> Option<Self> {
+impl Expiry {
+    /// Parses the lowercase name of an option of SET or GETEX.
+    pub(crate) fn of_option(option: &[u8]) -> Option<Self> {
         match option {
             b"ex" => Some(Self::In(Unit::Seconds)),
             b"px" => Some(Self::In(Unit::Millis)),
@@ -38,7 +37,7 @@ impl End {
         }
     }
 
-    /// Milliseconds from now on. They are negative if that is past.
+    /// Converts the argument `word` to milliseconds from now. The result is negative for a time in the past.
     fn millis(self, word: &[u8], command: &str) -> Result<i64, Reply> {
         let (Self::In(unit) | Self::At(unit)) = self;
         let factor = match unit {
@@ -53,8 +52,8 @@ impl End {
         millis.ok_or_else(|| invalid(command))
     }
 
-    /// The same for a value that is only set now. A deadline in the past gives a time to live of zero.
-    pub fn lifetime(self, word: &[u8], command: &str) -> Result<u64, Reply> {
+    /// Converts the argument `word`, which must be positive, to a TTL in milliseconds. An absolute time in the past gives a TTL of 0.
+    pub(crate) fn lifetime(self, word: &[u8], command: &str) -> Result<u64, Reply> {
         if number(word)? <= 0 {
             return Err(invalid(command));
         }
@@ -66,23 +65,23 @@ fn invalid(command: &str) -> Reply {
     Reply::error(format!("ERR invalid expire time in '{command}' command"))
 }
 
-/// SETEX, PSETEX key time value
-pub fn set_for(words: &Words<'_>) -> Read {
+/// Parses `SETEX key seconds value` and `PSETEX key milliseconds value`.
+pub(crate) fn set_for(words: &Words<'_>) -> Parsed {
     let (command, unit) = match &words.list[0].to_ascii_lowercase()[..] {
         b"setex" => ("setex", Unit::Seconds),
         _ => ("psetex", Unit::Millis),
     };
-    let lifetime = Lifetime::Millis(End::In(unit).lifetime(&words.list[2], command)?);
+    let lifetime = Lifetime::Millis(Expiry::In(unit).lifetime(&words.list[2], command)?);
     Ok(Request::Step(Step::Set(Set { lifetime, ..words.plain_set(3)? })))
 }
 
-/// EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT key time [NX | XX | GT | LT]
-pub fn expire(words: &Words<'_>) -> Read {
+/// Parses EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT, with the arguments `key time [NX | XX | GT | LT]`.
+pub(crate) fn expire(words: &Words<'_>) -> Parsed {
     let (command, end) = match &words.list[0].to_ascii_lowercase()[..] {
-        b"expire" => ("expire", End::In(Unit::Seconds)),
-        b"pexpire" => ("pexpire", End::In(Unit::Millis)),
-        b"expireat" => ("expireat", End::At(Unit::Seconds)),
-        _ => ("pexpireat", End::At(Unit::Millis)),
+        b"expire" => ("expire", Expiry::In(Unit::Seconds)),
+        b"pexpire" => ("pexpire", Expiry::In(Unit::Millis)),
+        b"expireat" => ("expireat", Expiry::At(Unit::Seconds)),
+        _ => ("pexpireat", Expiry::At(Unit::Millis)),
     };
     let conditions = conditions(&words.list[3..])?;
     let millis = end.millis(&words.list[2], command)?;
@@ -90,34 +89,34 @@ pub fn expire(words: &Words<'_>) -> Read {
     if conditions.is_empty() {
         return Ok(Request::Step(Step::Expire { key, millis }));
     }
-    Ok(Request::Revision(Revision { key, change: Change::Expire { millis, conditions } }))
+    Ok(Request::ReadModifyWrite(ReadModifyWrite { key, change: Change::Expire { millis, conditions } }))
 }
 
 fn conditions(words: &[Bytes]) -> Result<Vec<ExpireIf>, Reply> {
     let condition = |word: &Bytes| match &word.to_ascii_lowercase()[..] {
-        b"nx" => Ok(ExpireIf::Endless),
-        b"xx" => Ok(ExpireIf::Ending),
+        b"nx" => Ok(ExpireIf::NoTtl),
+        b"xx" => Ok(ExpireIf::HasTtl),
         b"gt" => Ok(ExpireIf::Later),
-        b"lt" => Ok(ExpireIf::Sooner),
+        b"lt" => Ok(ExpireIf::Earlier),
         _ => Err(Reply::error(format!("ERR Unsupported option {}", String::from_utf8_lossy(word)))),
     };
     let conditions = words.iter().map(condition).collect::<Result<Vec<_>, _>>()?;
     let has = |condition| conditions.contains(&condition);
-    if has(ExpireIf::Endless) && conditions.iter().any(|condition| *condition != ExpireIf::Endless) {
+    if has(ExpireIf::NoTtl) && conditions.iter().any(|condition| *condition != ExpireIf::NoTtl) {
         return Err(Reply::Error(
             "ERR NX and XX, GT or LT options at the same time are not compatible".into(),
         ));
     }
-    if has(ExpireIf::Later) && has(ExpireIf::Sooner) {
+    if has(ExpireIf::Later) && has(ExpireIf::Earlier) {
         return Err(Reply::Error("ERR GT and LT options at the same time are not compatible".into()));
     }
     Ok(conditions)
 }
 
-/// GETEX key [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | PERSIST]
-pub fn get_and_expire(words: &Words<'_>) -> Read {
+/// Parses `GETEX key [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | PERSIST]`.
+pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
     let key = words.key(1)?;
-    let (mut end, mut persists): (Option<(End, &Bytes)>, _) = (None, false);
+    let (mut end, mut persists): (Option<(Expiry, &Bytes)>, _) = (None, false);
     let mut options = words.list[2..].iter();
     while let Some(option) = options.next() {
         let option = option.to_ascii_lowercase();
@@ -125,12 +124,12 @@ pub fn get_and_expire(words: &Words<'_>) -> Read {
             persists = true;
             continue;
         }
-        let named = End::of_option(&option).filter(|named| end.is_none_or(|(before, _)| before == *named));
+        let named = Expiry::of_option(&option).filter(|named| end.is_none_or(|(before, _)| before == *named));
         let named = named.filter(|_| !persists).ok_or(Reply::SYNTAX_ERROR)?;
         end = Some((named, options.next().ok_or(Reply::SYNTAX_ERROR)?));
     }
     let change = match end {
-        None if !persists => return Ok(Request::Query(Query::Get(key), Wording::Plain)),
+        None if !persists => return Ok(Request::Query(Query::Get(key), ReplyFormat::Plain)),
         None => Step::Persist { key: key.clone() },
         Some((end, word)) => {
             let millis = i64::try_from(end.lifetime(word, "getex")?).unwrap_or(i64::MAX);
@@ -138,15 +137,15 @@ pub fn get_and_expire(words: &Words<'_>) -> Read {
         }
     };
     let steps = vec![Step::Query(Query::Get(key)), change];
-    Ok(Request::Composed(Composed { absent: Vec::new(), steps, wording: Wording::First }))
+    Ok(Request::Composed(Composed { absent: Vec::new(), steps, reply_format: ReplyFormat::First }))
 }
 
-/// TTL and PTTL: how long the key has left.
-pub fn left(words: &Words<'_>, unit: Unit, wording: Wording) -> Read {
-    Ok(Request::Query(Query::TimeToLive { key: words.key(1)?, unit }, wording))
+/// Parses TTL and PTTL.
+pub(crate) fn time_to_live(words: &Words<'_>, unit: Unit, reply_format: ReplyFormat) -> Parsed {
+    Ok(Request::Query(Query::TimeToLive { key: words.key(1)?, unit }, reply_format))
 }
 
-/// EXPIRETIME and PEXPIRETIME: when it ends.
-pub fn end(words: &Words<'_>, unit: Unit) -> Read {
-    left(words, Unit::Millis, Wording::End(unit))
+/// Parses EXPIRETIME and PEXPIRETIME.
+pub(crate) fn expire_time(words: &Words<'_>, unit: Unit) -> Parsed {
+    time_to_live(words, Unit::Millis, ReplyFormat::Expiry(unit))
 }

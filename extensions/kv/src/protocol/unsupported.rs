@@ -1,10 +1,10 @@
-//! Redis commands that this server does not support: a client that sends one gets an error that names what is missing.
+//! Redis commands that this server does not support. Their errors name the missing feature.
 
-use crate::reply::Reply;
-use crate::request::beginning;
+use crate::protocol::reply::Reply;
+use crate::protocol::request::truncated;
 
-/// What there is not, and the commands that ask for it.
-const ABSENT: &[(&str, &str)] = &[
+/// Each missing feature, as the error names it, and its commands.
+const UNSUPPORTED: &[(&str, &str)] = &[
     ("scripts and functions", "eval evalsha eval_ro evalsha_ro script fcall fcall_ro function"),
     (
         "publish and subscribe",
@@ -60,11 +60,11 @@ const ABSENT: &[(&str, &str)] = &[
     ("command that begins a connection anew; open another one", "reset"),
 ];
 
-/// The answer to a command of which it is known what it would need.
-pub fn named(name: &[u8]) -> Option<Reply> {
-    let asks =
+/// Returns the error for the command `name`, if `name` is a known but unsupported Redis command.
+pub(crate) fn error_for(name: &[u8]) -> Option<Reply> {
+    let contains_name =
         |commands: &str| commands.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name));
-    let (what, _) = ABSENT.iter().find(|(_, commands)| asks(commands))?;
-    let name = beginning(name, name.len());
+    let (what, _) = UNSUPPORTED.iter().find(|(_, commands)| contains_name(commands))?;
+    let name = truncated(name, name.len());
     Some(Reply::error(format!("ERR unknown command '{name}': this server has no {what}")))
 }

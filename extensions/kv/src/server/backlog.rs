@@ -1,6 +1,7 @@
-//! [`Backlog`]: answers that clients have not taken in yet. A client may send all of a long pipeline before it reads the first
-//! answer, and then waits for the server to take the commands; so the server keeps the answers. How much memory that may take is
-//! one limit for all clients together.
+//! Buffers for replies that clients have not read yet.
+//!
+//! A client may send a whole pipeline before it reads the first reply. To avoid a deadlock, the server keeps reading commands and buffers the
+//! replies. [`Backlog`] is the memory budget that the buffers of all clients share.
 
 use std::io;
 use std::sync::Arc;
@@ -11,76 +12,76 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::connection::CloseReason;
+use crate::server::connection::CloseReason;
 
-/// What each client may leave waiting, whatever the others do. It is not counted.
-pub const OWN_BYTES: usize = 16 << 10;
-/// Answers beyond this are written before more are gathered, unless the client may read none before it has sent everything.
+/// Number of bytes that each client may buffer without counting towards the [`Backlog`].
+pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
+/// Number of buffered bytes at which replies are written before more are collected, unless the connection is blocked on its pipeline.
 const BATCH_BYTES: usize = 256 << 10;
-/// How long a client with more than that may take nothing of it, while there is no room for others.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a client that has waited so long is looked at again.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a client may leave [`UNCOUNTED_BYTES`] or more unread, without progress, before an exhausted [`Backlog`] disconnects it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval at which the free space is checked once a client has exceeded [`STALL_TIMEOUT`].
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What all clients of a member leave waiting beyond their own.
+/// The memory budget for the unread replies of all clients of a member.
 #[derive(Debug)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     bytes_max: usize,
     held: AtomicUsize,
-    patience: Duration,
+    stall_timeout: Duration,
 }
 
 impl Backlog {
-    pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, held: AtomicUsize::new(0), patience: PATIENCE }
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, held: AtomicUsize::new(0), stall_timeout: STALL_TIMEOUT }
     }
 
-    fn room(&self) -> usize {
+    fn free_bytes(&self) -> usize {
         self.bytes_max.saturating_sub(self.held.load(Relaxed))
     }
 
-    /// Returns when there is no room, from that moment on.
+    /// Completes when the budget is exhausted, but not before `from`.
     async fn exhausted(&self, from: Instant) {
         sleep_until(from).await;
-        while self.room() > 0 {
-            sleep(PAUSE).await;
+        while self.free_bytes() > 0 {
+            sleep(RECHECK_INTERVAL).await;
         }
     }
 }
 
-/// The answers that wait for one client.
+/// The encoded replies that have not been written to a client yet.
 #[derive(Debug)]
-pub struct Waiting {
+pub(crate) struct ReplyBuffer {
     pub bytes: BytesMut,
-    /// TLS may hold back a part of what was handed over, until it is flushed.
+    /// Whether a flush is due. TLS may buffer written bytes until a flush.
     is_unflushed: bool,
-    /// What it holds of the backlog.
+    /// Number of bytes charged to `backlog`.
     held: usize,
     backlog: Arc<Backlog>,
-    /// Since when it has taken none of them.
-    neglected: Option<Instant>,
+    /// The time since which the client has accepted no bytes.
+    stalled_since: Option<Instant>,
 }
 
-impl Waiting {
-    pub fn new(backlog: Arc<Backlog>) -> Self {
-        Self { bytes: BytesMut::new(), is_unflushed: false, held: 0, backlog, neglected: None }
+impl ReplyBuffer {
+    pub(crate) fn new(backlog: Arc<Backlog>) -> Self {
+        Self { bytes: BytesMut::new(), is_unflushed: false, held: 0, backlog, stalled_since: None }
     }
 
-    /// Whether the client has been sent everything.
-    pub fn is_empty(&self) -> bool {
+    /// Returns whether all replies have been written and flushed.
+    pub(crate) fn is_empty(&self) -> bool {
         self.bytes.is_empty() && !self.is_unflushed
     }
 
-    /// The most that may wait now. The last answer may go beyond it. A client is held up if its commands have no place before some
-    /// answers leave.
-    pub fn bytes_max(&self, is_held_up: bool) -> usize {
-        let bytes_max = OWN_BYTES + self.held + self.backlog.room();
-        if is_held_up { bytes_max } else { bytes_max.min(BATCH_BYTES) }
+    /// Returns the current size limit of the buffer, which the last reply may exceed.
+    /// `is_blocked` means that received commands cannot start until replies leave the pipeline.
+    pub(crate) fn bytes_max(&self, is_blocked: bool) -> usize {
+        let bytes_max = UNCOUNTED_BYTES + self.held + self.backlog.free_bytes();
+        if is_blocked { bytes_max } else { bytes_max.min(BATCH_BYTES) }
     }
 
-    /// Counts what waits by now.
-    pub fn count(&mut self) {
-        let held = self.bytes.len().saturating_sub(OWN_BYTES);
+    /// Charges the current size of the buffer to the backlog.
+    pub(crate) fn update_backlog(&mut self) {
+        let held = self.bytes.len().saturating_sub(UNCOUNTED_BYTES);
         if held != self.held {
             self.backlog.held.fetch_add(held, Relaxed);
             self.backlog.held.fetch_sub(self.held, Relaxed);
@@ -88,38 +89,38 @@ impl Waiting {
         }
     }
 
-    /// Hands over as much as the client takes, once it takes something.
+    /// Waits until the client accepts bytes, and writes as many as it accepts.
     ///
     /// # Errors
-    /// The socket's, or [`CloseReason::Neglect`].
-    pub async fn hand_over(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> Result<(), CloseReason> {
-        let since = *self.neglected.get_or_insert_with(Instant::now);
-        let much = self.bytes.len() >= OWN_BYTES;
+    /// The socket's error, or [`CloseReason::Stalled`].
+    pub(crate) async fn write_to(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> Result<(), CloseReason> {
+        let since = *self.stalled_since.get_or_insert_with(Instant::now);
+        let exceeds_allowance = self.bytes.len() >= UNCOUNTED_BYTES;
         tokio::select! {
             biased;
             written = write(&mut self.bytes, &mut self.is_unflushed, to) => written?,
-            () = self.backlog.exhausted(since + self.backlog.patience), if much => return Err(CloseReason::Neglect),
+            () = self.backlog.exhausted(since + self.backlog.stall_timeout), if exceeds_allowance => return Err(CloseReason::Stalled),
         }
-        self.neglected = None;
+        self.stalled_since = None;
         if self.bytes.is_empty() && self.bytes.capacity() > BATCH_BYTES {
             self.bytes = BytesMut::new();
         }
-        self.count();
+        self.update_backlog();
         Ok(())
     }
 }
 
-/// Writes as much as the client takes, and flushes it. If that is interrupted, the next call begins with the flush.
+/// Writes as many bytes as the client accepts, and flushes them. Cancel safe: after a cancellation, the next call resumes with the flush.
 async fn write(
     bytes: &mut BytesMut,
     is_unflushed: &mut bool,
     to: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
     if !*is_unflushed {
-        // Not `write_buf`: it calls `writev`, which costs the system more than `send` does.
+        // `write_buf` would call `writev`, which is more expensive than `send`.
         match to.write(bytes).await? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
-            // The next answer takes the same memory, which is likely to be in the processor's cache.
+            // The next reply reuses this memory, which is probably in the CPU cache.
             all if all == bytes.len() => bytes.clear(),
             some => bytes.advance(some),
         }
@@ -130,7 +131,7 @@ async fn write(
     Ok(())
 }
 
-impl Drop for Waiting {
+impl Drop for ReplyBuffer {
     fn drop(&mut self) {
         self.backlog.held.fetch_sub(self.held, Relaxed);
     }
@@ -143,60 +144,62 @@ mod tests {
 
     use super::*;
 
-    fn filled(backlog: &Arc<Backlog>, bytes: usize) -> Waiting {
-        let mut waiting = Waiting::new(backlog.clone());
-        waiting.bytes.resize(bytes, b'x');
-        waiting.count();
-        waiting
+    fn filled(backlog: &Arc<Backlog>, bytes: usize) -> ReplyBuffer {
+        let mut buffer = ReplyBuffer::new(backlog.clone());
+        buffer.bytes.resize(bytes, b'x');
+        buffer.update_backlog();
+        buffer
     }
 
     #[tokio::test]
-    async fn what_a_stream_holds_back_is_flushed_even_after_an_interruption() {
+    async fn write_cancelled_during_flush_resumes_flush() {
         let (mut client, server) = duplex(10);
         let mut server = BufWriter::new(server);
-        let mut answers = filled(&Arc::new(Backlog::new(1000)), 15);
-        let interrupted = timeout(Duration::ZERO, answers.hand_over(&mut server)).await;
-        assert!(interrupted.is_err() && answers.bytes.is_empty() && !answers.is_empty());
+        let mut replies = filled(&Arc::new(Backlog::new(1000)), 15);
+        let interrupted = timeout(Duration::ZERO, replies.write_to(&mut server)).await;
+        assert!(interrupted.is_err() && replies.bytes.is_empty() && !replies.is_empty());
         client.read_exact(&mut [0; 10]).await.expect("there are ten bytes to read");
-        answers.hand_over(&mut server).await.expect("there is room");
-        assert!(answers.is_empty());
+        replies.write_to(&mut server).await.expect("the pipe has free space");
+        assert!(replies.is_empty());
         let rest = timeout(Duration::ZERO, client.read_exact(&mut [0; 5])).await;
         assert!(rest.is_ok(), "the rest is there");
     }
 
     #[test]
-    fn all_clients_together_keep_to_the_limit() {
+    fn backlog_many_clients_stays_within_limit() {
         const BYTES_MAX: usize = 1 << 20;
         let backlog = Arc::new(Backlog::new(BYTES_MAX));
         let clients: Vec<_> = (0..100)
             .map(|_| {
-                let bytes_max = Waiting::new(backlog.clone()).bytes_max(false);
+                let bytes_max = ReplyBuffer::new(backlog.clone()).bytes_max(false);
                 filled(&backlog, bytes_max)
             })
             .collect();
         let held: usize = clients.iter().map(|client| client.bytes.len()).sum();
-        assert_eq!(held, BYTES_MAX + clients.len() * (16 << 10), "as the help says");
+        assert_eq!(held, BYTES_MAX + clients.len() * (16 << 10), "the limit that --help documents");
     }
 
     #[tokio::test]
-    async fn who_takes_nothing_is_sent_away_once_others_need_the_room() {
+    async fn stalled_client_with_exhausted_backlog_is_disconnected() {
         const LONG: Duration = Duration::from_secs(60);
-        let patience = Duration::from_millis(1);
-        let backlog = Arc::new(Backlog { patience, ..Backlog::new(1000) });
+        let stall_timeout = Duration::from_millis(1);
+        let backlog = Arc::new(Backlog { stall_timeout, ..Backlog::new(1000) });
         let (mut client, mut server) = duplex(10);
-        let mut first = filled(&backlog, OWN_BYTES + 600);
-        assert_eq!(first.bytes_max(true), OWN_BYTES + 1000);
-        first.hand_over(&mut server).await.expect("it takes ten bytes");
-        assert!(timeout(patience * 50, first.hand_over(&mut server)).await.is_err(), "nobody needs the room");
+        let mut first = filled(&backlog, UNCOUNTED_BYTES + 600);
+        assert_eq!(first.bytes_max(true), UNCOUNTED_BYTES + 1000);
+        first.write_to(&mut server).await.expect("the pipe accepts 10 bytes");
+        assert!(
+            timeout(stall_timeout * 50, first.write_to(&mut server)).await.is_err(),
+            "the backlog has free space"
+        );
 
-        let second = filled(&backlog, OWN_BYTES + 500);
-        assert_eq!(second.bytes_max(true), OWN_BYTES + 500, "there is no more");
-        client.read_exact(&mut [0; 10]).await.expect("there is something to read");
-        first.hand_over(&mut server).await.expect("it takes some");
-        let ended =
-            timeout(LONG, first.hand_over(&mut server)).await.expect("others have waited for long enough");
-        assert!(matches!(ended, Err(CloseReason::Neglect)));
+        let second = filled(&backlog, UNCOUNTED_BYTES + 500);
+        assert_eq!(second.bytes_max(true), UNCOUNTED_BYTES + 500, "the backlog is exhausted");
+        client.read_exact(&mut [0; 10]).await.expect("bytes are available");
+        first.write_to(&mut server).await.expect("the pipe accepts bytes");
+        let ended = timeout(LONG, first.write_to(&mut server)).await.expect("the stall timeout expires");
+        assert!(matches!(ended, Err(CloseReason::Stalled)));
         drop(first);
-        assert_eq!(second.bytes_max(true), OWN_BYTES + 1000);
+        assert_eq!(second.bytes_max(true), UNCOUNTED_BYTES + 1000);
     }
 }

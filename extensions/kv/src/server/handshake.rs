@@ -1,5 +1,6 @@
-//! [`in_turn`]: TLS handshakes on the thread that the node runs on as well. One of its steps signs, which takes milliseconds with a long RSA
-//! key; a thousand clients that connect at once would keep the node from its heartbeats.
+//! Throttles TLS handshakes, which run on the same thread as the node.
+//!
+//! A signature with a long RSA key takes milliseconds. Without throttling, 1,000 clients that connect at once would delay heartbeats.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -8,18 +9,18 @@ use std::task::Poll;
 use tokio::sync::Mutex;
 use tokio::task::yield_now;
 
-/// Carries a handshake out. Each of its steps waits until everything else that is ready has had a turn.
-pub async fn in_turn<F: Future>(turns: &Mutex<()>, handshake: F) -> F::Output {
+/// Runs `handshake`. Before each poll, acquires `lock` and yields, so that other ready tasks run between any 2 handshake steps.
+pub(crate) async fn throttled<F: Future>(lock: &Mutex<()>, handshake: F) -> F::Output {
     let mut handshake = pin!(handshake);
     loop {
-        let mut turn = Some(turns.lock().await);
+        let mut guard = Some(lock.lock().await);
         yield_now().await;
         let step = poll_fn(|cx| {
-            if turn.is_none() {
+            if guard.is_none() {
                 return Poll::Ready(None); // woken for the next step
             }
             let step = handshake.as_mut().poll(cx);
-            turn = None;
+            guard = None;
             step.map(Some)
         });
         if let Some(done) = step.await {
@@ -37,16 +38,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_node_has_a_turn_after_each_handshake() {
-        let (turns, steps) = (Arc::new(Mutex::new(())), Arc::new(std::sync::Mutex::new(String::new())));
+    async fn throttled_handshakes_let_other_tasks_run() {
+        let (lock, steps) = (Arc::new(Mutex::new(())), Arc::new(std::sync::Mutex::new(String::new())));
         let step = |name| {
             let steps = steps.clone();
-            move || steps.lock().expect("nobody panics").push(name)
+            move || steps.lock().expect("the lock is not poisoned").push(name)
         };
         let mut handshakes = JoinSet::new();
         for _ in 0..10 {
-            let (turns, sign) = (turns.clone(), step('h'));
-            handshakes.spawn(async move { in_turn(&turns, async { sign() }).await });
+            let (lock, sign) = (lock.clone(), step('h'));
+            handshakes.spawn(async move { throttled(&lock, async { sign() }).await });
         }
         let beat = step('n');
         let node = tokio::spawn(async move {
@@ -57,7 +58,7 @@ mod tests {
         });
         while handshakes.join_next().await.is_some() {}
         node.abort();
-        let steps = steps.lock().expect("nobody panics");
+        let steps = steps.lock().expect("the lock is not poisoned");
         assert_eq!(steps.matches('h').count(), 10);
         // Two tasks that yield at the same time resume in either order.
         assert!(!steps.contains("hhh"), "{steps}");

@@ -1,4 +1,4 @@
-//! INFO: the status of the member that serves the connection, in the fields that Redis' tools look for, and some of its own.
+//! The INFO command: the status of this member, in the fields that Redis tools expect and some additional fields.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,23 +8,23 @@ use bytes::Bytes;
 use quorate::{Index, Node, ReadLevel};
 use tokio::time::timeout;
 
-use crate::admin;
-use crate::reply::Reply;
+use crate::protocol::admin;
+use crate::protocol::reply::Reply;
 use crate::server::Server;
-use crate::session::REDIS_VERSION;
-use crate::store::Store;
+use crate::server::session::REDIS_VERSION;
+use crate::state::store::Store;
 
-/// Words that select all sections.
+/// Arguments that select all sections.
 const ALL: [&str; 3] = ["all", "default", "everything"];
 
-fn is_wanted(section: &str, asked: &[Bytes]) -> bool {
+fn is_wanted(section: &str, requested: &[Bytes]) -> bool {
     let named =
         |word: &Bytes| [section].iter().chain(&ALL).any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-    asked.is_empty() || asked.iter().any(named)
+    requested.is_empty() || requested.iter().any(named)
 }
 
-/// INFO [section...], but for the keyspace.
-pub fn info(asked: &[Bytes], of: &Arc<Server>) -> Reply {
+/// Returns the reply to `INFO [section...]`, without the keyspace section.
+pub(crate) fn info(requested: &[Bytes], of: &Arc<Server>) -> Reply {
     let status = of.node.status();
     let leader = admin::leader(&status).map_or("-1".to_owned(), |leader| leader.to_string());
     let server = format!(
@@ -47,7 +47,7 @@ pub fn info(asked: &[Bytes], of: &Arc<Server>) -> Reply {
         of.commands.load(Relaxed),
         of.denied.load(Relaxed)
     );
-    // Every member takes writes, and that is what clients mean by a master.
+    // Every member accepts writes, which is what clients mean by a master.
     let replication = format!(
         "# Replication\r\nrole:master\r\nquorate_role:{}\r\nnode_id:{}\r\nleader_id:{leader}\r\nterm:{}\r\ncommit_index:{}\r\n\
          applied_index:{}\r\nengine:{}\r\n",
@@ -65,23 +65,23 @@ pub fn info(asked: &[Bytes], of: &Arc<Server>) -> Reply {
         ("stats", stats),
         ("replication", replication),
     ];
-    let chosen = all.into_iter().filter(|(section, _)| is_wanted(section, asked)).map(|(_, text)| text);
+    let chosen = all.into_iter().filter(|(section, _)| is_wanted(section, requested)).map(|(_, text)| text);
     Reply::text(chosen.collect::<Vec<_>>().join("\r\n"))
 }
 
-/// Whether these words ask for the keyspace, too. Only the store knows it.
-pub fn asks_for_keyspace(words: &[Bytes]) -> bool {
-    matches!(words, [name, asked @ ..] if name.eq_ignore_ascii_case(b"info") && is_wanted("keyspace", asked))
+/// Returns whether `words` is an INFO that includes the keyspace section, which needs a read of the store.
+pub(crate) fn includes_keyspace(words: &[Bytes]) -> bool {
+    matches!(words, [name, requested @ ..] if name.eq_ignore_ascii_case(b"info") && is_wanted("keyspace", requested))
 }
 
-/// A client that only checks whether this member is alive waits no longer for the number of its keys.
-const COUNT_MAX: Duration = Duration::from_millis(500);
+/// Timeout for counting the keys. Clients use INFO as a liveness check, so INFO must not wait long.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What INFO says, and behind it how many keys this member knows of. It asks no other.
-pub async fn with_keyspace(node: Node<Store>, text: Bytes) -> Reply {
-    // While a member restores a snapshot it has no state to ask.
-    let counted = timeout(COUNT_MAX, node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::counts)).await;
-    // As in Redis, a database without keys is left out.
+/// Appends the keyspace section to the INFO reply `text`. Reads only the local state.
+pub(crate) async fn with_keyspace(node: Node<Store>, text: Bytes) -> Reply {
+    // The store is unavailable while the member restores a snapshot.
+    let counted = timeout(COUNT_TIMEOUT, node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::counts)).await;
+    // As in Redis, an empty database is omitted.
     let database = match counted {
         Ok(Ok((keys @ 1.., ending))) => format!("db0:keys={keys},expires={ending},avg_ttl=0\r\n"),
         _ => String::new(),
@@ -90,7 +90,7 @@ pub async fn with_keyspace(node: Node<Store>, text: Bytes) -> Reply {
     Reply::text(format!("{}{between}# Keyspace\r\n{database}", String::from_utf8_lossy(&text)))
 }
 
-/// The memory that this process has, where the system tells.
+/// Returns the resident memory of this process in bytes, on systems with `/proc`.
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -105,9 +105,9 @@ mod tests {
 
     use super::*;
 
-    /// A read occupies the state machine here as a restore does.
+    /// A blocking read occupies the state machine, as a restore would.
     #[tokio::test]
-    async fn info_comes_without_the_number_of_keys_while_the_state_machine_is_busy() {
+    async fn info_with_busy_state_machine_omits_key_count() {
         let [node] = quorate::local::cluster(Store::default).expect("a cluster in this process");
         let (begins, begun) = oneshot::channel();
         let (ends, end) = mpsc::channel::<()>();
@@ -116,7 +116,7 @@ mod tests {
             let _ = end.recv();
         });
         begun.await.expect("the read begins");
-        let info = timeout(COUNT_MAX * 40, with_keyspace(node, "# Server\r\n".into())).await;
+        let info = timeout(COUNT_TIMEOUT * 40, with_keyspace(node, "# Server\r\n".into())).await;
         assert_eq!(info, Ok(Reply::text("# Server\r\n\r\n# Keyspace\r\n")));
         drop(ends);
         busy.await.expect("the read ends");

@@ -1,5 +1,15 @@
-//! [`serve`]: lets clients in, each as a task of the runtime that the node runs on as well. Between a client and the
-//! node no thread is woken.
+//! The Redis server of a member: accepts clients, authenticates them, and executes their commands on the node.
+//!
+//! Each client is a task on the node's single-threaded runtime, so no thread is woken between a client and the node.
+
+mod backlog;
+mod connection;
+pub(crate) mod handshake;
+mod info;
+pub(crate) mod passwords;
+mod pipeline;
+pub(crate) mod session;
+mod unauthenticated;
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -15,63 +25,63 @@ use tokio::sync;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::backlog::Backlog;
-use crate::connection::{CloseReason, Connection, part};
 use crate::console;
 use crate::credentials::ListenerTls;
-use crate::handshake::in_turn;
-use crate::limits::Limits;
-use crate::passwords::Passwords;
-use crate::session::Session;
-use crate::store::Store;
-use crate::strangers::Strangers;
+use crate::protocol::limits::Limits;
+use crate::server::backlog::Backlog;
+use crate::server::connection::{CloseReason, Connection, close};
+use crate::server::handshake::throttled;
+use crate::server::passwords::Passwords;
+use crate::server::session::Session;
+use crate::server::unauthenticated::UnauthenticatedConnections;
+use crate::state::store::Store;
 
-/// How long to wait when the system grants no more sockets.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Backoff after a failed `accept`, such as when the process has no file descriptors left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How many refused clients get an error at a time. For the others the connection is just closed.
-const TURNED_AWAY_MAX: usize = 64;
+/// Maximum number of rejected clients that are being sent an error at a time. Further connections are closed without an error.
+const REJECTING_MAX: usize = 64;
 
-/// Of clients refused for the same reason, one a minute is logged, because a client may retry often.
-const TOLD_EVERY: Duration = Duration::from_secs(60);
+/// Minimum interval between log lines of the same kind, because a rejected client may retry often.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What every connection knows of its server. Each client's connection holds one reference.
-pub struct Server {
+/// The state that all connections share. Each connection holds 1 reference, and INFO counts the references.
+pub(crate) struct Server {
     pub node: Node<Store>,
     pub limits: Limits,
     pub passwords: Passwords,
     pub port: u16,
     pub since: Instant,
     pub backlog: Arc<Backlog>,
-    pub strangers: Strangers,
+    pub unauthenticated: UnauthenticatedConnections,
     handshakes: sync::Mutex<()>,
     pub connections_received: AtomicU64,
-    /// Of all clients, since the start.
+    /// Number of commands received since the start.
     pub commands: AtomicU64,
-    /// Wrong passwords, since the start.
+    /// Number of failed authentications since the start.
     pub denied: AtomicU64,
-    disconnected_told: Occasionally,
-    denied_told: Occasionally,
+    disconnect_log: LogThrottle,
+    denied_log: LogThrottle,
 }
 
-/// When clients of a kind were last logged.
+/// Limits a kind of log line to 1 per [`LOG_INTERVAL`]. Holds the time of the last line.
 #[derive(Default)]
-pub struct Occasionally(Mutex<Option<Instant>>);
+pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 
-impl Occasionally {
-    /// Whether it is time for another line.
-    pub fn is_due(&self) -> bool {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = told.is_none_or(|told| told.elapsed() >= TOLD_EVERY);
+impl LogThrottle {
+    /// Returns whether a line may be logged now. If so, starts a new interval.
+    pub(crate) fn is_due(&self) -> bool {
+        let mut last_logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
         if is_due {
-            *told = Some(Instant::now());
+            *last_logged = Some(Instant::now());
         }
         is_due
     }
 }
 
 impl Server {
-    pub fn new(node: Node<Store>, limits: Limits, passwords: Passwords, port: u16) -> Self {
+    pub(crate) fn new(node: Node<Store>, limits: Limits, passwords: Passwords, port: u16) -> Self {
         Self {
             node,
             limits,
@@ -79,26 +89,26 @@ impl Server {
             port,
             since: Instant::now(),
             backlog: Arc::new(Backlog::new(limits.answers_bytes_max)),
-            strangers: Strangers::default(),
+            unauthenticated: UnauthenticatedConnections::default(),
             handshakes: sync::Mutex::default(),
             connections_received: AtomicU64::new(0),
             commands: AtomicU64::new(0),
             denied: AtomicU64::new(0),
-            disconnected_told: Occasionally::default(),
-            denied_told: Occasionally::default(),
+            disconnect_log: LogThrottle::default(),
+            denied_log: LogThrottle::default(),
         }
     }
 
-    fn tell(&self, client: Option<SocketAddr>, ending: &CloseReason) {
-        if self.disconnected_told.is_due() {
+    fn log_disconnect(&self, client: Option<SocketAddr>, ending: &CloseReason) {
+        if self.disconnect_log.is_due() {
             self.warn(client, format_args!("was disconnected: {ending}"));
         }
     }
 
-    /// Counts a wrong password, and logs one a minute with their number.
-    pub fn tell_denied(&self, client: Option<SocketAddr>) {
+    /// Counts a failed authentication, and logs the total at most once per minute.
+    pub(crate) fn log_denied(&self, client: Option<SocketAddr>) {
         let denied = self.denied.fetch_add(1, Relaxed) + 1;
-        if self.denied_told.is_due() {
+        if self.denied_log.is_due() {
             self.warn(
                 client,
                 format_args!("gave a wrong user or password; such attempts since the start: {denied}"),
@@ -112,10 +122,10 @@ impl Server {
     }
 }
 
-/// Serves clients until `stopping` is done. Connections that are open then stay open until the returned set is dropped.
+/// Serves clients until `stopping` completes. Open connections stay open until the returned set is dropped.
 ///
-/// `encrypted` is where they connect with TLS.
-pub async fn serve(
+/// `encrypted` is the listener for TLS clients.
+pub(crate) async fn serve(
     listener: TcpListener,
     encrypted: Option<(TcpListener, ListenerTls)>,
     node: Node<Store>,
@@ -124,7 +134,7 @@ pub async fn serve(
     stopping: impl Future<Output = ()>,
 ) -> io::Result<JoinSet<()>> {
     let server = Arc::new(Server::new(node, limits, passwords, listener.local_addr()?.port()));
-    let (mut clients, mut turned_away) = (JoinSet::new(), JoinSet::new());
+    let (mut clients, mut rejecting) = (JoinSet::new(), JoinSet::new());
     let mut stopping = std::pin::pin!(stopping);
     loop {
         let (accepted, tls) = tokio::select! {
@@ -132,43 +142,43 @@ pub async fn serve(
             accepted = listener.accept() => (accepted, None),
             (accepted, tls) = accept(encrypted.as_ref()) => (accepted, Some(tls)),
             Some(_) = clients.join_next() => continue,
-            Some(_) = turned_away.join_next() => continue,
-            overdue = server.strangers.end_overdue() => {
-                server.tell(Some(overdue), &CloseReason::Unauthenticated);
+            Some(_) = rejecting.join_next() => continue,
+            overdue = server.unauthenticated.abort_timed_out() => {
+                server.log_disconnect(Some(overdue), &CloseReason::Unauthenticated);
                 continue;
             }
         };
         if accepted.is_ok()
             && clients.len() >= limits.connections_max
-            && let Some(oldest) = server.strangers.end_oldest()
+            && let Some(oldest) = server.unauthenticated.abort_oldest()
         {
-            server.tell(Some(oldest), &CloseReason::Outnumbered);
-            clients.join_next().await; // its end at the latest
+            server.log_disconnect(Some(oldest), &CloseReason::Evicted);
+            clients.join_next().await; // completes at the latest when the aborted task ends
         }
         match accepted {
             Ok((stream, _)) if clients.len() >= limits.connections_max => {
-                if tls.is_none() && turned_away.len() < TURNED_AWAY_MAX {
-                    turned_away.spawn(turn_away(stream));
+                if tls.is_none() && rejecting.len() < REJECTING_MAX {
+                    rejecting.spawn(reject(stream));
                 }
             }
             Ok((stream, address)) => {
                 let id = server.connections_received.fetch_add(1, Relaxed) + 1;
-                let is_stranger = tls.is_some() || server.passwords.are_asked_for();
-                // It begins after it was added, for it runs on this thread.
-                let task = clients.spawn(attend(server.clone(), stream, tls, id));
-                if is_stranger {
-                    server.strangers.add(id, address, task);
+                let is_unauthenticated = tls.is_some() || server.passwords.are_required();
+                // The task runs on this thread, so it cannot start before it is registered below.
+                let task = clients.spawn(serve_client(server.clone(), stream, tls, id));
+                if is_unauthenticated {
+                    server.unauthenticated.add(id, address, task);
                 }
             }
             Err(error) => {
-                console::warn(format_args!("cannot take in a client: {error}"));
-                sleep(PAUSE).await;
+                console::warn(format_args!("cannot accept a client: {error}"));
+                sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
 }
 
-/// Waits for a client with TLS; for ever, if there is no place for any.
+/// Accepts a connection on the TLS listener. Never completes if there is no such listener.
 async fn accept(
     encrypted: Option<&(TcpListener, ListenerTls)>,
 ) -> (io::Result<(TcpStream, SocketAddr)>, ListenerTls) {
@@ -178,43 +188,47 @@ async fn accept(
     }
 }
 
-/// Serves one client. An error of its socket ends only this connection.
-async fn attend(server: Arc<Server>, stream: TcpStream, tls: Option<ListenerTls>, id: u64) {
+/// Serves a client. A socket error ends only this connection.
+async fn serve_client(server: Arc<Server>, stream: TcpStream, tls: Option<ListenerTls>, id: u64) {
     let client = stream.peer_addr().ok();
-    // A connection that is lost already says so when it is read.
+    // If the connection is broken already, the first read reports the error.
     let _ = stream.set_nodelay(true);
     enable_keepalive(&stream);
-    let session = Session::new(id, client, server.passwords.without());
+    let session = Session::new(id, client, server.passwords.anonymous_permission());
     let ended = match tls {
-        None => Connection::new(stream.into_split(), session, &server).run().await,
-        Some(tls) => Box::pin(attend_encrypted(&server, stream, tls, session)).await,
+        None => {
+            let (from, to) = stream.into_split();
+            Connection::new(from, to, session, &server).run().await
+        }
+        Some(tls) => Box::pin(serve_tls_client(&server, stream, tls, session)).await,
     };
-    server.strangers.remove(id);
+    server.unauthenticated.remove(id);
     match ended {
-        Ok(()) | Err(CloseReason::Lost(_)) => {}
-        Err(ending) => server.tell(client, &ending),
+        Ok(()) | Err(CloseReason::Io(_)) => {}
+        Err(ending) => server.log_disconnect(client, &ending),
     }
 }
 
-async fn attend_encrypted(
+async fn serve_tls_client(
     server: &Arc<Server>,
     stream: TcpStream,
     tls: ListenerTls,
     session: Session,
 ) -> Result<(), CloseReason> {
-    stream.readable().await?; // a silent client takes no turn
-    let accepted = in_turn(&server.handshakes, tls.accept(stream)).await;
-    let (stream, _) = accepted.map_err(CloseReason::Unencrypted)?;
+    stream.readable().await?; // an idle client must not queue for the handshake lock
+    let accepted = throttled(&server.handshakes, tls.accept(stream)).await;
+    let (stream, _) = accepted.map_err(CloseReason::TlsHandshake)?;
     if session.permission.is_some() {
-        server.strangers.remove(session.id);
+        server.unauthenticated.remove(session.id);
     }
-    Connection::new(tokio::io::split(stream), session, server).run().await
+    let (from, to) = tokio::io::split(stream);
+    Connection::new(from, to, session, server).run().await
 }
 
-/// Tells a client that there is no room for it.
-async fn turn_away(stream: TcpStream) {
+/// Sends the error for too many clients, and closes the connection.
+async fn reject(stream: TcpStream) {
     let (from, mut to) = stream.into_split();
     if to.write_all(b"-ERR max number of clients reached\r\n").await.is_ok() {
-        let _ = part(from, to).await;
+        let _ = close(from, to).await;
     }
 }

@@ -1,17 +1,16 @@
-//! [`Pipeline`]: the commands of one connection that are under way, and the rule that keeps them in order.
+//! [`Pipeline`]: executes the in-flight commands of a connection concurrently, and in order.
 //!
-//! A client may send many commands before it reads an answer. They have to take effect in the order in which it sent
-//! them, and none should wait for the one before:
+//! A client may send many commands before it reads a reply. The commands must take effect in the order in which they were sent, but should
+//! not wait for each other:
 //!
-//! * **Changes are proposed as they come.** A node keeps the proposals of one handle in order.
-//! * **A query behind a change is proposed too.** So it has its place in the log, and waits for nothing.
-//! * **Queries on their own make a burst:** one read answers all of them, from one state. While a burst is
-//!   under way, what follows is held back: a query might otherwise see a change that was sent after it.
+//! * **A write is proposed at once.** A node keeps the proposals of a handle in order.
+//! * **A query behind a pending write is also proposed.** The log orders the query, so the query need not wait.
+//! * **Other queries are batched** into a single read. Later commands are held back until the read completes. Otherwise a query could see a
+//!   write that was sent after it.
+//! * **WATCH and a [`ReadModifyWrite`](crate::protocol::read_modify_write::ReadModifyWrite) run exclusively.** Their read must see all
+//!   earlier commands, so they wait for those commands. Later commands wait for them.
 //!
-//! * **A watch is a read of versions,** which has to see everything that was sent before it, and waits for that. So does a
-//!   [`Revision`], whose change follows from what it reads; and what comes behind it waits for its end.
-//!
-//! Answers leave in the order of the commands, whichever is ready first.
+//! Replies are sent in the order of the commands.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -22,204 +21,212 @@ use std::task::{Context, Poll, ready};
 use bytes::{Bytes, BytesMut};
 use quorate::{Error, Index, Node};
 
-use crate::admin::carry_out;
 use crate::clock::wall_time;
-use crate::command::{Command, Query, Response, Step};
-use crate::info::with_keyspace;
-use crate::level::Level;
-use crate::reply::{Protocol, Reply};
-use crate::request::Request;
-use crate::revision::look;
-use crate::store::{Store, Undecided};
-use crate::transaction::{Boundary, Part, Queue, framed};
-use crate::wording::Wording;
+use crate::protocol::admin;
+use crate::protocol::read_level::Level;
+use crate::protocol::read_modify_write::read_values;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::protocol::reply_format::ReplyFormat;
+use crate::protocol::request::Request;
+use crate::protocol::transaction::{Queue, QueuedReply, TransactionControl, exec_reply};
+use crate::server::info::with_keyspace;
+use crate::state::command::{Command, Query, Response, Step};
+use crate::state::store::{Store, Undecided};
 
-/// What is under way on one connection.
-pub struct Pipeline {
+/// The in-flight commands of a connection.
+pub(crate) struct Pipeline {
     node: Node<Store>,
-    /// The commands in order, except for the burst, which follows them.
+    /// The commands in order, except for `batch`, which follows them.
     slots: VecDeque<Slot>,
-    /// How many of the slots are proposals.
+    /// Number of `slots` that are pending proposals.
     proposals: usize,
-    burst: Burst,
-    /// The keys that the next transaction depends on, with their versions.
+    batch: ReadBatch,
+    /// The watched keys of the next transaction, with their versions.
     watched: Vec<Watched>,
-    /// What queries must have seen.
+    /// The read level of the connection.
     pub level: Level,
-    /// The newest change that was answered.
+    /// The log index of the last acknowledged write.
     written: Index,
 }
 
-/// How the store's answer is sent to the client.
-enum Telling {
-    Worded(Wording),
-    /// A transaction: an answer for each of its words.
-    Framed(Vec<Part>),
+/// The conversion of a proposal's response to a reply.
+enum Conversion {
+    Single(ReplyFormat),
+    /// A reply with an element for each queued command.
+    Exec(Vec<QueuedReply>),
 }
 
-/// Keys that one connection may watch.
+/// Maximum number of watched keys per connection.
 const WATCHED_MAX: usize = 1024;
 
 /// A key and its version when it was first watched.
 type Watched = (Bytes, Option<u64>);
 
-/// The place of one command in the order of answers.
+/// A command's position in the order of replies.
 enum Slot {
-    Answered(Reply),
-    Proposed(Awaited<(Index, Response)>, Telling),
-    /// The cluster was asked something.
-    Administered(Pin<Box<dyn Future<Output = Reply> + Send>>),
+    Ready(Reply),
+    Proposed(PendingResult<(Index, Response)>, Conversion),
+    /// An ADMIN or INFO command that waits for the node.
+    Deferred(Pin<Box<dyn Future<Output = Reply> + Send>>),
 }
 
-/// Queries to be answered by one read.
-enum Burst {
-    /// None, or some that wait for more to join them.
-    Gathering(Vec<Question>),
+/// The queries that share a single read.
+enum ReadBatch {
+    /// Queries, possibly none, that have not been sent to the node yet.
+    Collecting(Vec<BatchedQuery>),
     Reading {
         count: usize,
-        read: Awaited<Outcome>,
+        read: PendingResult<Outcome>,
     },
-    /// A WATCH or a [`Revision`](crate::revision::Revision), which is no burst but has its place: where its change is in the log,
-    /// its answer, and what is watched from now on.
-    Alone(Awaited<(Index, Reply, Vec<Watched>)>),
+    /// A WATCH or a read-modify-write, which like a read holds back later commands. Yields the log index of its write, its reply, and the
+    /// keys to watch.
+    Exclusive(PendingResult<(Index, Reply, Vec<Watched>)>),
 }
 
-type Question = (Query, Wording);
+type BatchedQuery = (Query, ReplyFormat);
 
-/// All queries of a burst answered; or all of them handed back, because the log's time has to decide.
-type Outcome = Result<Vec<Reply>, Vec<Question>>;
+/// The replies to all queries of a batch, or all queries if the expiry of a key is undecided and they must go through the log.
+type Outcome = Result<Vec<Reply>, Vec<BatchedQuery>>;
 
-type Awaited<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
 impl Pipeline {
-    pub fn new(node: Node<Store>) -> Self {
+    pub(crate) fn new(node: Node<Store>) -> Self {
         Self {
             node,
             slots: VecDeque::new(),
             proposals: 0,
-            burst: Burst::Gathering(Vec::new()),
+            batch: ReadBatch::Collecting(Vec::new()),
             watched: Vec::new(),
             level: Level::default(),
             written: Index::ZERO,
         }
     }
 
-    /// How many commands are under way.
-    pub fn len(&self) -> usize {
-        let burst = match &self.burst {
-            Burst::Gathering(queries) => queries.len(),
-            Burst::Reading { count, .. } => *count,
-            Burst::Alone(_) => 1,
+    /// Returns the number of commands in flight.
+    pub(crate) fn len(&self) -> usize {
+        let batch = match &self.batch {
+            ReadBatch::Collecting(queries) => queries.len(),
+            ReadBatch::Reading { count, .. } => *count,
+            ReadBatch::Exclusive(_) => 1,
         };
-        self.slots.len() + burst
+        self.slots.len() + batch
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Takes up a command, or gives it back if it has to wait for those before it.
-    pub fn offer(&mut self, cx: &mut Context<'_>, request: Request) -> Result<(), Request> {
-        let Burst::Gathering(burst) = &mut self.burst else { return Err(request) };
+    /// Starts `request`, or returns it if it must wait for earlier commands.
+    pub(crate) fn try_start(&mut self, cx: &mut Context<'_>, request: Request) -> Result<(), Request> {
+        let ReadBatch::Collecting(batch) = &mut self.batch else { return Err(request) };
         match request {
-            Request::Query(query, wording) if self.proposals > 0 => {
-                self.propose(cx, Step::Query(query).into(), Telling::Worded(wording));
+            Request::Query(query, reply_format) if self.proposals > 0 => {
+                self.propose(cx, Step::Query(query).into(), Conversion::Single(reply_format));
             }
-            Request::Query(query, wording) => burst.push((query, wording)),
-            Request::Step(step) if burst.is_empty() => {
-                self.propose(cx, step.into(), Telling::Worded(Wording::Plain));
+            Request::Query(query, reply_format) => batch.push((query, reply_format)),
+            Request::Step(step) if batch.is_empty() => {
+                self.propose(cx, step.into(), Conversion::Single(ReplyFormat::Plain));
             }
-            Request::Composed(composed) if burst.is_empty() => {
-                let telling = Telling::Worded(composed.wording);
-                self.propose(cx, composed.into(), telling);
+            Request::Composed(composed) if batch.is_empty() => {
+                let conversion = Conversion::Single(composed.reply_format);
+                self.propose(cx, composed.into(), conversion);
             }
-            Request::Revision(revision) if burst.is_empty() && self.slots.is_empty() => {
-                let revised = revision.carry_out(self.node.clone());
-                self.burst = Burst::Alone(Box::pin(async {
-                    revised.await.map(|(index, reply)| (index, reply, Vec::new()))
+            Request::ReadModifyWrite(update) if batch.is_empty() && self.slots.is_empty() => {
+                let result = update.execute(self.node.clone());
+                self.batch = ReadBatch::Exclusive(Box::pin(async {
+                    result.await.map(|(index, reply)| (index, reply, Vec::new()))
                 }));
             }
-            Request::Answered(reply) | Request::Rejected(reply) if burst.is_empty() => {
-                self.slots.push_back(Slot::Answered(reply));
+            Request::Ready(reply) | Request::Rejected(reply) if batch.is_empty() => {
+                self.slots.push_back(Slot::Ready(reply));
             }
-            Request::Boundary(Boundary::Watch(keys)) if burst.is_empty() && self.slots.is_empty() => {
-                self.burst = Burst::Alone(Box::pin(watch(self.node.clone(), keys)));
+            Request::TransactionControl(TransactionControl::Watch(keys))
+                if batch.is_empty() && self.slots.is_empty() =>
+            {
+                self.batch = ReadBatch::Exclusive(Box::pin(watch(self.node.clone(), keys)));
             }
-            Request::Boundary(Boundary::Unwatch) if burst.is_empty() => {
+            Request::TransactionControl(TransactionControl::Unwatch) if batch.is_empty() => {
                 self.watched.clear();
-                self.slots.push_back(Slot::Answered(Reply::OK));
+                self.slots.push_back(Slot::Ready(Reply::OK));
             }
-            Request::Abandon(reply) if burst.is_empty() => {
+            Request::Abort(reply) if batch.is_empty() => {
                 self.watched.clear();
-                self.slots.push_back(Slot::Answered(reply));
+                self.slots.push_back(Slot::Ready(reply));
             }
-            Request::Execute(Queue { steps, frame, .. }) if burst.is_empty() => {
+            Request::Execute(Queue { steps, queued_replies, .. }) if batch.is_empty() => {
                 let watched = take(&mut self.watched);
-                self.propose(cx, Command::Transaction { watched, steps }, Telling::Framed(frame));
+                self.propose(cx, Command::Transaction { watched, steps }, Conversion::Exec(queued_replies));
             }
-            Request::Admin(admin) if burst.is_empty() => {
-                let answer = Box::pin(carry_out(self.node.clone(), admin));
-                self.slots.push_back(Slot::Administered(answer));
+            Request::Admin(request) if batch.is_empty() => {
+                let future = Box::pin(admin::execute(self.node.clone(), request));
+                self.slots.push_back(Slot::Deferred(future));
             }
             held_back => return Err(held_back),
         }
         Ok(())
     }
 
-    /// Sends off the queries that have gathered.
-    pub fn send_burst(&mut self) {
-        if let Burst::Gathering(queries) = &mut self.burst
+    /// Starts the read for the collected queries.
+    pub(crate) fn send_batch(&mut self) {
+        if let ReadBatch::Collecting(queries) = &mut self.batch
             && !queries.is_empty()
         {
             let (count, queries) = (queries.len(), take(queries));
             let level = self.level.of_node(self.written);
-            let read = Box::pin(self.node.read_at(level, move |store| answer(store, queries)));
-            self.burst = Burst::Reading { count, read };
+            let read = Box::pin(self.node.read_at(level, move |store| evaluate_batch(store, queries)));
+            self.batch = ReadBatch::Reading { count, read };
         }
     }
 
-    /// Takes up what INFO says, to tell it with the keyspace. Nothing may be under way.
-    pub fn inform(&mut self, text: Bytes) {
-        self.slots.push_back(Slot::Administered(Box::pin(with_keyspace(self.node.clone(), text))));
+    /// Queues the reply to INFO: `text`, followed by the keyspace section. The pipeline must be empty.
+    pub(crate) fn push_info(&mut self, text: Bytes) {
+        self.slots.push_back(Slot::Deferred(Box::pin(with_keyspace(self.node.clone(), text))));
     }
 
-    /// Appends the answers that are ready to `out`, in order, until it holds `bytes_max`.
-    pub fn gather(&mut self, cx: &mut Context<'_>, protocol: Protocol, out: &mut BytesMut, bytes_max: usize) {
+    /// Appends the completed replies to `out`, in order, until `out` holds at least `bytes_max` bytes.
+    pub(crate) fn collect_replies(
+        &mut self,
+        cx: &mut Context<'_>,
+        protocol: Protocol,
+        out: &mut BytesMut,
+        bytes_max: usize,
+    ) {
         while out.len() < bytes_max && self.poll_first(cx).is_ready() {
-            if let Some(Slot::Answered(reply)) = self.slots.pop_front() {
+            if let Some(Slot::Ready(reply)) = self.slots.pop_front() {
                 reply.write(protocol, out);
             }
         }
     }
 
-    /// Ready once the first command is answered.
-    pub fn poll_first(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Polls the oldest command. Returns `Ready` when its reply is available.
+    pub(crate) fn poll_first(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.slots.is_empty() {
-            ready!(self.poll_burst(cx));
+            ready!(self.poll_batch(cx));
         }
         let Some(first) = self.slots.front_mut() else { return Poll::Pending };
-        let (answer, telling) = match first {
-            Slot::Answered(_) => return Poll::Ready(()),
-            Slot::Administered(answer) => {
-                let reply = ready!(answer.as_mut().poll(cx));
-                *first = Slot::Answered(reply);
+        let (future, conversion) = match first {
+            Slot::Ready(_) => return Poll::Ready(()),
+            Slot::Deferred(future) => {
+                let reply = ready!(future.as_mut().poll(cx));
+                *first = Slot::Ready(reply);
                 return Poll::Ready(());
             }
-            Slot::Proposed(answer, telling) => (answer, telling),
+            Slot::Proposed(future, conversion) => (future, conversion),
         };
-        let answered = ready!(answer.as_mut().poll(cx));
-        let reply = reply_to(answered, take(telling), &mut self.written, &self.node);
-        *first = Slot::Answered(reply);
+        let result = ready!(future.as_mut().poll(cx));
+        let reply = reply_to(result, take(conversion), &mut self.written, &self.node);
+        *first = Slot::Ready(reply);
         self.proposals -= 1;
         Poll::Ready(())
     }
 
-    /// Ready with the answers to the burst in their slots; or with proposals there, if it is left to the log.
-    fn poll_burst(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let (count, read) = match &mut self.burst {
-            Burst::Gathering(_) => return Poll::Pending,
-            Burst::Alone(answer) => {
-                let reply = match ready!(answer.as_mut().poll(cx)) {
+    /// Polls the batch. Returns `Ready` when the batch has moved to `slots`: as replies, or as proposals if the log must decide.
+    fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let (count, read) = match &mut self.batch {
+            ReadBatch::Collecting(_) => return Poll::Pending,
+            ReadBatch::Exclusive(future) => {
+                let reply = match ready!(future.as_mut().poll(cx)) {
                     Ok((_, _, versions)) if self.watched.len() + versions.len() > WATCHED_MAX => {
                         Reply::error(format!("ERR at most {WATCHED_MAX} keys can be watched"))
                     }
@@ -235,62 +242,62 @@ impl Pipeline {
                     }
                     Err(error) => Reply::of_node(error, &self.node.status()),
                 };
-                self.burst = Burst::Gathering(Vec::new());
-                self.slots.push_back(Slot::Answered(reply));
+                self.batch = ReadBatch::Collecting(Vec::new());
+                self.slots.push_back(Slot::Ready(reply));
                 return Poll::Ready(());
             }
-            Burst::Reading { count, read } => (count, read),
+            ReadBatch::Reading { count, read } => (count, read),
         };
         let (count, outcome) = (*count, ready!(read.as_mut().poll(cx)));
-        self.burst = Burst::Gathering(Vec::new());
+        self.batch = ReadBatch::Collecting(Vec::new());
         match outcome {
-            Ok(Ok(replies)) => self.slots.extend(replies.into_iter().map(Slot::Answered)),
+            Ok(Ok(replies)) => self.slots.extend(replies.into_iter().map(Slot::Ready)),
             Ok(Err(undecided)) => {
-                for (query, wording) in undecided {
-                    self.propose(cx, Step::Query(query).into(), Telling::Worded(wording));
+                for (query, reply_format) in undecided {
+                    self.propose(cx, Step::Query(query).into(), Conversion::Single(reply_format));
                 }
             }
             Err(error) => {
                 let reply = Reply::of_node(error, &self.node.status());
-                self.slots.extend((0..count).map(|_| Slot::Answered(reply.clone())));
+                self.slots.extend((0..count).map(|_| Slot::Ready(reply.clone())));
             }
         }
         Poll::Ready(())
     }
 
-    /// Hands a command over to the node. That is done by the call; if the node has no room at the moment, by the first
-    /// poll. So the order of commands is the order of proposals.
-    fn propose(&mut self, cx: &mut Context<'_>, command: Command, telling: Telling) {
-        let mut answer: Awaited<_> = Box::pin(self.node.propose_indexed(command));
-        self.slots.push_back(match answer.as_mut().poll(cx) {
-            Poll::Ready(result) => Slot::Answered(reply_to(result, telling, &mut self.written, &self.node)),
+    /// Proposes `command` and polls the proposal once. A node without free capacity queues a proposal only at its first poll, so polling here
+    /// keeps the proposals in the order of the commands.
+    fn propose(&mut self, cx: &mut Context<'_>, command: Command, conversion: Conversion) {
+        let mut future: PendingResult<_> = Box::pin(self.node.propose_indexed(command));
+        self.slots.push_back(match future.as_mut().poll(cx) {
+            Poll::Ready(result) => Slot::Ready(reply_to(result, conversion, &mut self.written, &self.node)),
             Poll::Pending => {
                 self.proposals += 1;
-                Slot::Proposed(answer, telling)
+                Slot::Proposed(future, conversion)
             }
         });
     }
 }
 
-impl Default for Telling {
+impl Default for Conversion {
     fn default() -> Self {
-        Self::Worded(Wording::Plain)
+        Self::Single(ReplyFormat::Plain)
     }
 }
 
 fn reply_to(
     result: Result<(Index, Response), Error>,
-    telling: Telling,
+    conversion: Conversion,
     written: &mut Index,
     node: &Node<Store>,
 ) -> Reply {
     match result {
         Ok((index, response)) => {
             *written = index.max(*written);
-            match telling {
-                Telling::Worded(Wording::Plain) => response.into(),
-                Telling::Worded(wording) => wording.reply(response, wall_time()),
-                Telling::Framed(frame) => framed(frame, response, wall_time()),
+            match conversion {
+                Conversion::Single(ReplyFormat::Plain) => response.into(),
+                Conversion::Single(reply_format) => reply_format.reply(response, wall_time()),
+                Conversion::Exec(queued_replies) => exec_reply(queued_replies, response, wall_time()),
             }
         }
         Err(error) => Reply::of_node(error, &node.status()),
@@ -298,16 +305,17 @@ fn reply_to(
 }
 
 async fn watch(node: Node<Store>, keys: Vec<Bytes>) -> Result<(Index, Reply, Vec<Watched>), Error> {
-    let found = look(&node, keys).await?.into_iter();
+    let found = read_values(&node, keys).await?.into_iter();
     let versions = found.map(|(key, value)| (key, value.map(|value| value.version)));
     Ok((Index::ZERO, Reply::OK, versions.collect()))
 }
 
-/// Answers a burst from one state, or hands all of it back.
-fn answer(store: &Store, questions: Vec<Question>) -> Outcome {
+/// Evaluates a batch on a single state. Returns all queries if any query is undecided.
+fn evaluate_batch(store: &Store, queries: Vec<BatchedQuery>) -> Outcome {
     let now = wall_time();
     let time = now.max(store.time);
-    let reply = |(query, wording): &Question| Ok(wording.reply(store.answer(query, now)?, time));
-    let replies: Result<_, Undecided> = questions.iter().map(reply).collect();
-    replies.map_err(|Undecided| questions)
+    let reply =
+        |(query, reply_format): &BatchedQuery| Ok(reply_format.reply(store.evaluate(query, now)?, time));
+    let replies: Result<_, Undecided> = queries.iter().map(reply).collect();
+    replies.map_err(|Undecided| queries)
 }

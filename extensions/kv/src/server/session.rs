@@ -1,5 +1,5 @@
-//! [`Session`]: what a connection knows of itself and may do, and the commands about connections and nodes: AUTH, HELLO, CLIENT,
-//! CONFIG, COMMAND, INFO, READONLY, READWRITE, QUIT.
+//! [`Session`]: the settings and the permission of a connection, and the commands that do not use the log: AUTH, HELLO, CLIENT, CONFIG,
+//! COMMAND, INFO, READONLY, READWRITE and QUIT.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,35 +7,37 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate::Permission;
 
-use crate::info::info;
-use crate::level::Level;
-use crate::limits::Limits;
-use crate::reply::{Protocol, Reply};
-use crate::request::{Entry, Request, TABLE, beginning, find, wrong_arity};
+use crate::protocol::help;
+use crate::protocol::limits::Limits;
+use crate::protocol::read_level::Level;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::protocol::request::{Entry, Request, TABLE, find, truncated, wrong_arity};
 use crate::server::Server;
-use crate::{glob, help, integer};
+use crate::server::info::info;
+use crate::state::glob;
+use crate::state::integer;
 
-/// The version of Redis that clients may take this server for, those that look at it before they use a command.
-pub const REDIS_VERSION: &str = "7.0.0";
+/// The Redis version that the server reports. Some clients check the version before they use a command.
+pub(crate) const REDIS_VERSION: &str = "7.0.0";
 
-/// One client's connection.
+/// The settings and the permission of a connection.
 #[derive(Debug)]
-pub struct Session {
+pub(crate) struct Session {
     pub id: u64,
-    /// Where the client is, if the system knows.
+    /// The client's address, if known.
     address: Option<SocketAddr>,
-    /// What it may do. Nothing, before it has given the password that is asked for.
+    /// The client's permission. `None` until the client has sent the required password.
     pub permission: Option<Permission>,
     name: Bytes,
     pub protocol: Protocol,
-    /// What its queries must have seen.
+    /// The read level of the client's queries.
     pub level: Level,
-    /// The client has said that it is done.
+    /// Whether the client has sent QUIT.
     pub quits: bool,
 }
 
 impl Session {
-    pub fn new(id: u64, address: Option<SocketAddr>, permission: Option<Permission>) -> Self {
+    pub(crate) fn new(id: u64, address: Option<SocketAddr>, permission: Option<Permission>) -> Self {
         Self {
             id,
             address,
@@ -47,10 +49,10 @@ impl Session {
         }
     }
 
-    /// The request; or its refusal, if the client may not make it.
-    pub fn admit(&self, request: Request) -> Request {
+    /// Returns `request` if the client may make it, and a rejection otherwise.
+    pub(crate) fn admit(&self, request: Request) -> Request {
         match &request {
-            // A client without a password may learn which commands there are, as in Redis.
+            // As in Redis, an unauthenticated client gets the usual error for an unknown command.
             Request::Rejected(_) => request,
             Request::Session(words) if ["auth", "hello", "quit"].contains(&lower(&words[0]).as_str()) => {
                 request
@@ -63,8 +65,8 @@ impl Session {
         }
     }
 
-    /// Carries out one of the session's commands.
-    pub fn answer(&mut self, words: &[Bytes], server: &Arc<Server>) -> Reply {
+    /// Executes a command that was parsed as [`Request::Session`].
+    pub(crate) fn execute(&mut self, words: &[Bytes], server: &Arc<Server>) -> Reply {
         let (name, arguments) =
             words.split_first().map_or((&b""[..], words), |(name, rest)| (&name[..], rest));
         let name = lower(name);
@@ -73,7 +75,7 @@ impl Session {
         }
         match name.as_str() {
             "auth" => match arguments {
-                [_] if !server.passwords.are_asked_for() => NO_PASSWORD,
+                [_] if !server.passwords.are_required() => NO_PASSWORD,
                 [password] => self.authenticate(b"default", password, server).unwrap_or(Reply::OK),
                 [user, password] => self.authenticate(user, password, server).unwrap_or(Reply::OK),
                 _ => Reply::SYNTAX_ERROR,
@@ -99,19 +101,19 @@ impl Session {
         }
     }
 
-    /// Takes up what a user may do; or returns the refusal, and the client may do what it could before.
+    /// Gives the session the permission of `user`. On failure, returns the error reply and keeps the previous permission.
     fn authenticate(&mut self, user: &[u8], password: &[u8], server: &Server) -> Option<Reply> {
         let permission = server.passwords.permission(user, password);
         if permission.is_none() {
-            server.tell_denied(self.address);
+            server.log_denied(self.address);
             return Some(WRONG_PASSWORD);
         }
         self.permission = permission;
-        server.strangers.remove(self.id);
+        server.unauthenticated.remove(self.id);
         None
     }
 
-    /// HELLO [2 | 3 [AUTH user password] [SETNAME name]]
+    /// Executes `HELLO [2 | 3 [AUTH user password] [SETNAME name]]`.
     fn hello(&mut self, arguments: &[Bytes], server: &Server) -> Reply {
         let (version, mut options) = match arguments.split_first() {
             None => (None, arguments),
@@ -142,7 +144,7 @@ impl Session {
                     options = rest;
                 }
                 _ => {
-                    let option = beginning(option, 128);
+                    let option = truncated(option, 128);
                     return Reply::error(format!("ERR Syntax error in HELLO option '{option}'"));
                 }
             }
@@ -166,7 +168,7 @@ impl Session {
         ])
     }
 
-    /// CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO | READLEVEL level
+    /// Executes `CLIENT ID | GETNAME | SETNAME name | SETINFO attribute value | INFO | READLEVEL level`.
     fn client(&mut self, arguments: &[Bytes]) -> Reply {
         let (subcommand, rest) = first_lower(arguments);
         match (subcommand.as_str(), rest) {
@@ -182,7 +184,7 @@ impl Session {
             ("info", []) => {
                 Reply::text(format!("id={} name={} db=0\n", self.id, String::from_utf8_lossy(&self.name)))
             }
-            ("readlevel", words) => match Level::read(words) {
+            ("readlevel", words) => match Level::parse(words) {
                 Some(level) => {
                     self.level = level;
                     Reply::OK
@@ -224,7 +226,7 @@ fn is_client_name(name: &[u8]) -> bool {
     name.iter().all(u8::is_ascii_graphic)
 }
 
-/// CONFIG GET pattern...
+/// Executes `CONFIG GET pattern...`.
 fn config(arguments: &[Bytes], limits: &Limits) -> Reply {
     let (subcommand, patterns) = first_lower(arguments);
     if subcommand != "get" {
@@ -247,7 +249,7 @@ fn config(arguments: &[Bytes], limits: &Limits) -> Reply {
     Reply::Map(chosen.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
 }
 
-/// COMMAND [COUNT | LIST | INFO name... | DOCS name...]
+/// Executes `COMMAND [COUNT | LIST | INFO name... | DOCS name...]`.
 fn command(arguments: &[Bytes]) -> Reply {
     let (subcommand, names) = first_lower(arguments);
     match subcommand.as_str() {
@@ -261,8 +263,8 @@ fn command(arguments: &[Bytes]) -> Reply {
     }
 }
 
-/// The ten parts that Redis 7 has: name, arity, flags, first key, last key, step, categories, and three that are empty here:
-/// tips, specifications of keys, subcommands.
+/// Describes a command with the 10 elements of Redis 7: name, arity, flags, first key, last key, step, categories, tips, key
+/// specifications and subcommands. The last 3 are empty.
 fn description(entry: &Entry) -> Reply {
     let set = |word| Reply::Set(vec![Reply::Simple(word)]);
     let mut parts = vec![Reply::text(entry.name), Reply::Integer(entry.arity), set(entry.flag.as_str())];
@@ -273,7 +275,7 @@ fn description(entry: &Entry) -> Reply {
 }
 
 fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Reply {
-    let subcommand = beginning(subcommand, 128);
+    let subcommand = truncated(subcommand, 128);
     Reply::error(format!("ERR unknown subcommand '{subcommand}'. Try {command} HELP."))
 }
 

@@ -1,5 +1,6 @@
-//! [`Strangers`]: connections that have yet to agree on TLS, or to give the password that is asked for. They have little time for it, and
-//! the oldest gives way to a new client, so that silent ones lock no client out.
+//! [`UnauthenticatedConnections`]: connections that have not completed the TLS handshake, or not sent the required password.
+//!
+//! These connections time out, and the oldest is evicted for a new client. So idle connections cannot lock clients out.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -10,54 +11,54 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// How long a connection may take for both.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for the TLS handshake and the password together.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Those of a server, by the number of their connection: the first is the oldest.
-pub struct Strangers {
-    patience: Duration,
-    connections: Mutex<BTreeMap<u64, Stranger>>,
+/// The unauthenticated connections of a server, by connection ID. The lowest ID is the oldest connection.
+pub(crate) struct UnauthenticatedConnections {
+    timeout: Duration,
+    connections: Mutex<BTreeMap<u64, PendingConnection>>,
 }
 
-struct Stranger {
+struct PendingConnection {
     address: SocketAddr,
-    until: Instant,
+    deadline: Instant,
     task: AbortHandle,
 }
 
-impl Default for Strangers {
+impl Default for UnauthenticatedConnections {
     fn default() -> Self {
-        Self { patience: PATIENCE, connections: Mutex::default() }
+        Self { timeout: TIMEOUT, connections: Mutex::default() }
     }
 }
 
-impl Strangers {
-    pub fn add(&self, id: u64, address: SocketAddr, task: AbortHandle) {
-        let until = Instant::now() + self.patience;
-        self.connections().insert(id, Stranger { address, until, task });
+impl UnauthenticatedConnections {
+    pub(crate) fn add(&self, id: u64, address: SocketAddr, task: AbortHandle) {
+        let deadline = Instant::now() + self.timeout;
+        self.connections().insert(id, PendingConnection { address, deadline, task });
     }
 
-    /// It is none any more, or has ended.
-    pub fn remove(&self, id: u64) {
+    /// Removes a connection that has authenticated or closed.
+    pub(crate) fn remove(&self, id: u64) {
         self.connections().remove(&id);
     }
 
-    /// Ends the oldest, and returns where it came from.
-    pub fn end_oldest(&self) -> Option<SocketAddr> {
+    /// Aborts the oldest connection, and returns its remote address.
+    pub(crate) fn abort_oldest(&self) -> Option<SocketAddr> {
         let (_, oldest) = self.connections().pop_first()?;
         oldest.task.abort();
         Some(oldest.address)
     }
 
-    /// Ends the oldest once its time is over. Call it again after another was added.
-    pub async fn end_overdue(&self) -> SocketAddr {
+    /// Waits until the oldest connection times out, aborts it, and returns its remote address. Must be called again after [`add`](Self::add).
+    pub(crate) async fn abort_timed_out(&self) -> SocketAddr {
         loop {
-            let until = self.connections().first_key_value().map(|(_, oldest)| oldest.until);
-            match until {
+            let deadline = self.connections().first_key_value().map(|(_, oldest)| oldest.deadline);
+            match deadline {
                 None => pending().await,
-                Some(until) if Instant::now() < until => sleep_until(until).await,
+                Some(deadline) if Instant::now() < deadline => sleep_until(deadline).await,
                 Some(_) => {
-                    if let Some(address) = self.end_oldest() {
+                    if let Some(address) = self.abort_oldest() {
                         return address;
                     }
                 }
@@ -65,7 +66,7 @@ impl Strangers {
         }
     }
 
-    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, Stranger>> {
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, PendingConnection>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -79,25 +80,33 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn each_has_its_time_and_the_oldest_ends_first() {
-        let strangers = Strangers { patience: Duration::from_millis(1), ..Strangers::default() };
+    async fn unauthenticated_connections_are_aborted_oldest_first() {
+        let unauthenticated = UnauthenticatedConnections {
+            timeout: Duration::from_millis(1),
+            ..UnauthenticatedConnections::default()
+        };
         let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let tasks: Vec<_> = (1..=4).map(|_| tokio::spawn(pending::<()>())).collect();
         for (port, task) in (1..).zip(&tasks) {
-            strangers.add(port.into(), address(port), task.abort_handle());
+            unauthenticated.add(port.into(), address(port), task.abort_handle());
         }
-        strangers.remove(2);
-        assert_eq!(strangers.end_oldest(), Some(address(1)));
+        unauthenticated.remove(2);
+        assert_eq!(unauthenticated.abort_oldest(), Some(address(1)));
         for port in [3, 4] {
-            assert_eq!(timeout(LONG, strangers.end_overdue()).await, Ok(address(port)));
+            assert_eq!(timeout(LONG, unauthenticated.abort_timed_out()).await, Ok(address(port)));
         }
-        assert_eq!(strangers.end_oldest(), None);
-        assert!(timeout(Duration::ZERO, strangers.end_overdue()).await.is_err(), "there is none");
+        assert_eq!(unauthenticated.abort_oldest(), None);
+        assert!(
+            timeout(Duration::ZERO, unauthenticated.abort_timed_out()).await.is_err(),
+            "no connection is left"
+        );
         for (port, task) in (1..).zip(tasks) {
             if port == 2 {
-                assert!(!task.is_finished(), "it is no stranger any more");
+                assert!(!task.is_finished(), "the connection has authenticated");
             } else {
-                assert!(timeout(LONG, task).await.expect("it ends").is_err_and(|end| end.is_cancelled()));
+                assert!(
+                    timeout(LONG, task).await.expect("the task ends").is_err_and(|end| end.is_cancelled())
+                );
             }
         }
     }

@@ -1,14 +1,15 @@
-//! [`Command`], [`Query`] and [`Response`]: the store's requests and answers, in the form that the log contains. They
-//! no longer contain words of the Redis protocol, which [`request`](crate::request) parses.
+//! The commands, queries and responses of the store, as they are serialized in the log and sent to `kv client`.
+//!
+//! These types are independent of the Redis protocol. The module `protocol` translates Redis commands into them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What goes through the log at one place.
+/// A command of the state machine. The store applies each command atomically.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     Step(Step),
-    /// MULTI to EXEC: all of them with nothing between, unless a watched key no longer has the version beside it.
+    /// MULTI ... EXEC. Applies all `steps`, unless a key in `watched` no longer has the given version (`None`: the key did not exist).
     Transaction {
         watched: Vec<(Bytes, Option<u64>)>,
         steps: Vec<Step>,
@@ -21,33 +22,34 @@ impl From<Step> for Command {
     }
 }
 
-/// What changes the store; and a query that has to keep its place among the changes. No step holds others: a client
-/// could nest them as deep as its bytes allow, and overflow the stack of the member that decodes them.
+/// A single write, or a query that is ordered among the writes.
+///
+/// A step cannot contain steps. Otherwise a client could nest steps deeply, and overflow the stack of the member that decodes them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// SET, SETNX, GETSET.
     Set(Set),
-    /// MSET: all of them or, should the proposal fail, none.
+    /// MSET. Sets all keys atomically.
     SetMany(Vec<(Bytes, Bytes)>),
     /// DEL.
     Delete(Vec<Bytes>),
     /// INCR, INCRBY, DECR, DECRBY.
     Add { key: Bytes, delta: i64 },
-    /// APPEND. The limit travels with the command: taken from each replica's own options, it could part them.
+    /// APPEND. The size limit is part of the command, because replicas with different options would otherwise diverge.
     Append { key: Bytes, tail: Bytes, value_bytes_max: u64 },
-    /// EXPIRE, PEXPIRE: the key expires that long after the log time; at once if that is negative.
+    /// EXPIRE, PEXPIRE. The key expires `millis` after the log time, or at once if `millis` is not positive.
     Expire { key: Bytes, millis: i64 },
     /// PERSIST.
     Persist { key: Bytes },
-    /// CAS: `new` takes the place of `old`, and only of `old`. The time to live stays.
+    /// CAS. Replaces the value with `new` if the value is `old`. Keeps the TTL.
     CompareAndSet { key: Bytes, old: Bytes, new: Bytes },
     /// FLUSHALL.
     Clear,
-    /// A question, answered at its place in the log and by the log's time.
+    /// A query that is evaluated at its position in the log, at log time.
     Query(Query),
 }
 
-/// What SET and its relatives have in common.
+/// The arguments of SET and its variants.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Set {
     pub key: Bytes,
@@ -57,7 +59,7 @@ pub struct Set {
     pub answer: SetAnswer,
 }
 
-/// Whether a set takes place.
+/// The condition under which a [`Set`] writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Condition {
     Always,
@@ -67,28 +69,28 @@ pub enum Condition {
     IfPresent,
 }
 
-/// When a value that was set expires.
+/// The TTL that a [`Set`] gives the key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Lifetime {
     Unlimited,
-    /// EX, PX: milliseconds from the log time on.
+    /// EX, PX: milliseconds after the log time.
     Millis(u64),
-    /// KEEPTTL: as long as what it replaces.
+    /// KEEPTTL: the TTL of the replaced value.
     Kept,
 }
 
-/// What a set is answered with.
+/// The kind of response that a [`Set`] returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SetAnswer {
     /// SET: OK, or nil if the condition did not hold.
     Done,
     /// SETNX: 1, or 0 if the condition did not hold.
     Flag,
-    /// GETSET, SET with GET: the value before, whether or not it was replaced.
+    /// GETSET, SET with GET: the previous value, whether or not it was replaced.
     Previous,
 }
 
-/// What leaves the store as it is.
+/// A read of the store.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Query {
     /// GET.
@@ -101,9 +103,9 @@ pub enum Query {
     Exists(Vec<Bytes>),
     /// TTL, PTTL.
     TimeToLive { key: Bytes, unit: Unit },
-    /// KEYS: those that match the pattern.
+    /// KEYS, with a glob pattern.
     Keys(Bytes),
-    /// SCAN: those of some more keys that match the pattern.
+    /// SCAN. Visits about `count` keys from `cursor` on, and returns the keys that match `pattern`.
     Scan { cursor: u64, pattern: Bytes, count: u64 },
     /// DBSIZE.
     Count,
@@ -111,14 +113,14 @@ pub enum Query {
     Type(Bytes),
 }
 
-/// What a time to live is counted in.
+/// The unit of a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Unit {
     Seconds,
     Millis,
 }
 
-/// What the store answers.
+/// The result of a [`Command`] or [`Query`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Response {
     Ok,
@@ -126,38 +128,38 @@ pub enum Response {
     Integer(i64),
     Value(Bytes),
     Values(Vec<Option<Bytes>>),
-    /// Some keys, and where the next ones begin.
+    /// A page of SCAN, and the cursor of the next page.
     Page {
         cursor: u64,
         keys: Vec<Bytes>,
     },
-    /// What each command of a transaction is answered.
+    /// The response to each step of a transaction.
     Many(Vec<Response>),
-    /// A transaction did not take place: a watched key has changed.
+    /// The transaction was not applied, because a watched key has changed.
     Aborted,
-    /// The answer is too long to be sent. The change took effect.
+    /// The response is omitted because it is too large. Any write was applied.
     LeftOut,
-    /// The type of a key that is there: everything is a string.
+    /// TYPE of an existing key. All values are strings.
     TypeString,
-    /// The type of a key that is not there.
+    /// TYPE of a missing key.
     TypeNone,
-    /// Nothing was changed.
+    /// The command was rejected, and the store is unchanged.
     Refused(Refusal),
 }
 
-/// Why the store does not carry out a command. A client's mistake, and the same on every replica.
+/// The reason why the store rejects a command. Each reason is a client error, and is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Refusal {
     /// The value is not a 64-bit integer.
     NotAnInteger,
     /// The sum does not fit into 64 bits.
     Overflow,
-    /// The value would grow beyond the limit.
+    /// The value would exceed the size limit.
     TooLong,
 }
 
 impl Response {
-    /// About what it takes, in memory and on its way.
+    /// Returns the approximate size in bytes, in memory and on the wire.
     pub fn bytes(&self) -> usize {
         const PART_BYTES: usize = size_of::<Response>();
         let of = |value: &Bytes| PART_BYTES + value.len();
@@ -170,7 +172,7 @@ impl Response {
         }
     }
 
-    /// How many there are of something.
+    /// Returns `count` as an integer response, saturating at `i64::MAX`.
     pub fn count(count: usize) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }

@@ -1,46 +1,46 @@
-//! [`Expiries`]: which keys end when, soonest first.
+//! [`Expiries`]: an index of keys by expiry time.
 
 use bytes::Bytes;
 use imbl::OrdSet;
 use quorate::LogTime;
 
-/// The keys that have an end, ordered by it. Cloning is cheap: the tree is shared.
+/// The keys that have a TTL, ordered by expiry time. A clone shares the tree, so cloning is cheap.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Expiries(OrdSet<(LogTime, Bytes)>);
+pub(crate) struct Expiries(OrdSet<(LogTime, Bytes)>);
 
 impl Expiries {
-    pub fn insert(&mut self, end: LogTime, key: Bytes) {
-        self.0.insert((end, key));
+    pub(crate) fn insert(&mut self, expires_at: LogTime, key: Bytes) {
+        self.0.insert((expires_at, key));
     }
 
-    pub fn remove(&mut self, end: LogTime, key: &Bytes) {
-        self.0.remove(&(end, key.clone()));
+    pub(crate) fn remove(&mut self, expires_at: LogTime, key: &Bytes) {
+        self.0.remove(&(expires_at, key.clone()));
     }
 
-    /// Takes out the key that ended first, if any has ended by `now`.
-    pub fn pop_ended(&mut self, now: LogTime) -> Option<Bytes> {
-        let first = self.0.get_min().filter(|(end, _)| *end <= now)?.clone();
+    /// Removes and returns the key with the earliest expiry time, if that key has expired by `now`.
+    pub(crate) fn pop_expired(&mut self, now: LogTime) -> Option<Bytes> {
+        let first = self.0.get_min().filter(|(expires_at, _)| *expires_at <= now)?.clone();
         self.0.remove(&first);
         Some(first.1)
     }
 
-    /// The key that ends first, and when.
-    pub fn first(&self) -> Option<(LogTime, Bytes)> {
+    /// Returns the earliest expiry time and its key.
+    pub(crate) fn first(&self) -> Option<(LogTime, Bytes)> {
         self.0.get_min().cloned()
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// How many keys have ended by `now`.
-    pub fn count_ended(&self, now: LogTime) -> usize {
-        self.0.iter().take_while(|(end, _)| *end <= now).count()
+    /// Returns the number of keys that have expired by `now`.
+    pub(crate) fn count_expired(&self, now: LogTime) -> usize {
+        self.0.iter().take_while(|(expires_at, _)| *expires_at <= now).count()
     }
 
-    /// Whether a key ends after `from`, and by `to`.
-    pub fn any_ends_between(&self, from: LogTime, to: LogTime) -> bool {
+    /// Returns whether a key expires after `from` and no later than `to`.
+    pub(crate) fn any_expires_between(&self, from: LogTime, to: LogTime) -> bool {
         let after = (LogTime(from.0.saturating_add(1)), Bytes::new());
-        self.0.range(after..).next().is_some_and(|(end, _)| *end <= to)
+        self.0.range(after..).next().is_some_and(|(expires_at, _)| *expires_at <= to)
     }
 }

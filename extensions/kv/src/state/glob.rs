@@ -1,8 +1,9 @@
-//! The patterns of KEYS: `*`, `?`, `[a-z]`, `[^a]`, and `\` before a character that is to be taken as it is.
+//! Redis' glob patterns, as KEYS and SCAN take them: `*`, `?`, `[a-z]`, `[^a]`, and `\` to escape a character.
 
-/// Whether all of `text` matches `pattern`. The work is at most the product of their lengths, whatever the pattern:
-/// if a star took too little, only the last star has to be tried again.
-pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+/// Returns whether all of `text` matches `pattern`.
+///
+/// Takes O(pattern length * text length) for any pattern, because a mismatch backtracks only to the last `*`.
+pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut rest, mut from) = (pattern, 0);
     let mut last_star: Option<(&[u8], usize)> = None;
     loop {
@@ -28,7 +29,7 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What is left of the pattern if its first element, which is not a star, matches the byte.
+/// Matches `byte` against the first element of `pattern`, which is not `*`. Returns the rest of the pattern on a match.
 fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [b'?', rest @ ..] => Some(rest),
@@ -38,8 +39,8 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// The same for a class in brackets, of which the first is gone already. A class that is not closed ends with the
-/// pattern.
+/// Matches `byte` against a character class that begins after its `[`. Returns the rest of the pattern on a match.
+/// An unclosed class extends to the end of the pattern.
 fn match_class(class: &[u8], byte: u8) -> Option<&[u8]> {
     let (negated, mut class) = match class {
         [b'^', rest @ ..] => (true, rest),
@@ -71,7 +72,7 @@ mod tests {
     use super::matches;
 
     #[test]
-    fn patterns_match_as_in_redis() {
+    fn matches_pattern_table_agrees_with_redis() {
         let table: [(&str, &str, bool); 24] = [
             ("*", "", true),
             ("", "", true),
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_do_not_take_forever() {
+    fn matches_many_stars_terminates() {
         let (pattern, text) = ("a*".repeat(100) + "b", "a".repeat(10_000));
         assert!(!matches(pattern.as_bytes(), text.as_bytes()));
     }

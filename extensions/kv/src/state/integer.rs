@@ -1,8 +1,7 @@
-//! Integers as Redis reads them: digits and nothing else, in the one form in which they are written.
+//! Strict parsing of decimal integers, as in Redis.
 
-/// The integer that `bytes` spell out. Neither blanks, nor a plus sign, nor leading zeros, nor `-0` are allowed, so that
-/// every integer has exactly one spelling.
-pub fn parse(bytes: &[u8]) -> Option<i64> {
+/// Parses an integer in canonical form. Rejects whitespace, a plus sign, leading zeros and `-0`.
+pub(crate) fn parse(bytes: &[u8]) -> Option<i64> {
     let digits = bytes.strip_prefix(b"-").unwrap_or(bytes);
     let canonical = match digits {
         [b'0'] => bytes.len() == 1,
@@ -20,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_integer_has_one_spelling() {
+    fn parse_non_canonical_integer_fails() {
         for good in [0, 7, -7, 10, i64::MAX, i64::MIN] {
             assert_eq!(parse(good.to_string().as_bytes()), Some(good));
         }

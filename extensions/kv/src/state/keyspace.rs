@@ -1,4 +1,4 @@
-//! [`Keyspace`]: every key with its value, in an order that is the same on every replica, so that SCAN can continue through any member.
+//! [`Keyspace`]: the map of keys to values. Its order is the same on every replica, so a SCAN can continue on any member.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -9,63 +9,67 @@ use bytes::Bytes;
 use imbl::OrdSet;
 use quorate::LogTime;
 
-/// Keys whose hashes differ in these last bits only are never parted by a page, so that a cursor need not hold them.
+/// Number of low hash bits that a client's cursor omits. Keys whose hashes differ only in these bits are always on the same page.
 const ROUNDED_BITS: u32 = 11;
 
-/// The cursor that a client gets for a position in the keyspace. Some clients store numbers with 53 bits: a larger one would come back
-/// changed, and keys would be skipped. The store itself uses 64 bits, as the released version does, which other members may run.
-pub const fn cursor_of(place: u64) -> u64 {
-    place >> ROUNDED_BITS
+/// Converts a position in the keyspace to the SCAN cursor that a client gets.
+///
+/// Some clients store numbers with 53 bits. They would round a larger cursor, and the scan would skip keys. The store itself uses 64-bit
+/// positions, because other members may run a released version that does.
+pub(crate) const fn cursor_of(position: u64) -> u64 {
+    position >> ROUNDED_BITS
 }
 
-/// The place that a client's cursor names. One of more than 53 bits is from the released version, and is the place.
-pub const fn place_of(cursor: u64) -> u64 {
+/// Converts a client's SCAN cursor to a position. A cursor of more than 53 bits comes from a released version, and is a position already.
+pub(crate) const fn position_of(cursor: u64) -> u64 {
     if cursor >> (64 - ROUNDED_BITS) == 0 { cursor << ROUNDED_BITS } else { cursor }
 }
 
-/// Keys and values, ordered by a hash of the key. Cloning is cheap: the tree is shared until one side changes. A change then
-/// copies the nodes on the way to its key; they are small, because they hold pointers and not what they point to.
+/// Keys and values, ordered by a hash of the key.
+///
+/// The tree is copy-on-write, so cloning is cheap. A write copies the tree nodes on the path to its key. The nodes are small, because they
+/// hold only pointers.
 #[derive(Clone, Default, Debug)]
-pub struct Keyspace(OrdSet<HashedPair>);
+pub(crate) struct Keyspace(OrdSet<HashedPair>);
 
-/// A key with its value.
+/// A key and its value.
 #[derive(PartialEq, Eq, Debug)]
-pub struct Pair {
+pub(crate) struct Pair {
     pub key: Bytes,
     pub value: Value,
 }
 
-/// The value of a key.
+/// The value of a key, with its metadata.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Value {
+pub(crate) struct Value {
     pub bytes: Bytes,
-    /// From this log time on it is gone.
-    pub end: Option<LogTime>,
-    /// Changes with every change of the key. No two changes of a store share one.
+    /// The log time at which the key expires.
+    pub expires_at: Option<LogTime>,
+    /// The version that WATCH compares. Every write to the store assigns a new, unique version.
     pub version: u64,
 }
 
 impl Value {
-    pub fn has_ended(&self, now: LogTime) -> bool {
-        self.end.is_some_and(|end| end <= now)
+    pub(crate) fn is_expired(&self, now: LogTime) -> bool {
+        self.expires_at.is_some_and(|expires_at| expires_at <= now)
     }
 }
 
-/// A pair with the hash of its key, which is its place in the order of a scan.
+/// A [`Pair`] with the hash of its key. The hash is the position of the pair in a scan.
 #[derive(Clone, Debug)]
 struct HashedPair {
     hash: u64,
     pair: Arc<Pair>,
 }
 
-/// An item with a position in the order. If hashes collide, by chance or by malice, the keys' own order decides: slower, but correct. A key
-/// is read only then, because it is elsewhere in memory.
-trait Placed {
+/// The sort key of the tree: the hash, then the key. Colliding hashes, accidental or malicious, make lookups slower but not wrong.
+/// The key is compared only on a collision, because reading it costs a cache miss.
+trait SortKey {
     fn hash(&self) -> u64;
     fn key(&self) -> &[u8];
 }
 
-impl Placed for HashedPair {
+impl SortKey for HashedPair {
     fn hash(&self) -> u64 {
         self.hash
     }
@@ -75,8 +79,8 @@ impl Placed for HashedPair {
     }
 }
 
-/// A hash and a key, to search for.
-impl Placed for (u64, &[u8]) {
+/// A borrowed hash and key, for lookups.
+impl SortKey for (u64, &[u8]) {
     fn hash(&self) -> u64 {
         self.0
     }
@@ -86,25 +90,25 @@ impl Placed for (u64, &[u8]) {
     }
 }
 
-impl Ord for dyn Placed + '_ {
+impl Ord for dyn SortKey + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
         self.hash().cmp(&other.hash()).then_with(|| self.key().cmp(other.key()))
     }
 }
 
-impl PartialOrd for dyn Placed + '_ {
+impl PartialOrd for dyn SortKey + '_ {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for dyn Placed + '_ {
+impl PartialEq for dyn SortKey + '_ {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for dyn Placed + '_ {}
+impl Eq for dyn SortKey + '_ {}
 
 impl Ord for HashedPair {
     fn cmp(&self, other: &Self) -> Ordering {
@@ -126,51 +130,51 @@ impl PartialEq for HashedPair {
 
 impl Eq for HashedPair {}
 
-impl<'a> Borrow<dyn Placed + 'a> for HashedPair {
-    fn borrow(&self) -> &(dyn Placed + 'a) {
+impl<'a> Borrow<dyn SortKey + 'a> for HashedPair {
+    fn borrow(&self) -> &(dyn SortKey + 'a) {
         self
     }
 }
 
-/// FNV-1a, 64 bits: the same on every machine and in every version, because cursors outlive both.
+/// Returns the 64-bit FNV-1a hash. The hash must be the same on every machine and in every version, because cursors contain it.
 fn hash(key: &[u8]) -> u64 {
     key.iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 impl Keyspace {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<&Value> {
-        self.0.get(&(hash(key), key) as &dyn Placed).map(|hashed| &hashed.pair.value)
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Value> {
+        self.0.get(&(hash(key), key) as &dyn SortKey).map(|hashed| &hashed.pair.value)
     }
 
-    /// Sets the value of a key, and returns the former one.
-    pub fn insert(&mut self, key: Bytes, value: Value) -> Option<Arc<Pair>> {
+    /// Sets the value of a key, and returns the replaced pair.
+    pub(crate) fn insert(&mut self, key: Bytes, value: Value) -> Option<Arc<Pair>> {
         let hashed = HashedPair { hash: hash(&key), pair: Arc::new(Pair { key, value }) };
         self.0.insert(hashed).map(|before| before.pair)
     }
 
-    pub fn remove(&mut self, key: &[u8]) -> Option<Arc<Pair>> {
-        self.0.remove(&(hash(key), key) as &dyn Placed).map(|before| before.pair)
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Arc<Pair>> {
+        self.0.remove(&(hash(key), key) as &dyn SortKey).map(|before| before.pair)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Pair> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Pair> {
         self.0.iter().map(|hashed| &*hashed.pair)
     }
 
-    /// The pairs from a cursor on that are there at `time`, at least `count` of them if there are so many, and the cursor
-    /// behind them; 0 begins, and 0 behind the last one.
+    /// Returns a page of pairs from position `cursor` on, and the position of the next page. Position 0 starts a scan, and marks its end.
     ///
-    /// Expired keys must not count: some members still hold them, and others do not.
-    pub fn page(&self, cursor: u64, count: usize, time: LogTime) -> (Vec<&Pair>, u64) {
+    /// Every page but the last has at least `count` pairs. Keys that have expired by `time` are skipped and not counted, because only some
+    /// members still hold them.
+    pub(crate) fn page(&self, cursor: u64, count: usize, time: LogTime) -> (Vec<&Pair>, u64) {
         let mut page = Vec::new();
         let mut last = None;
-        let from: (Bound<&dyn Placed>, _) = (Bound::Included(&(cursor, &[][..])), Bound::Unbounded);
-        let rest = self.0.range::<_, dyn Placed>(from);
-        for hashed in rest.filter(|hashed| !hashed.pair.value.has_ended(time)) {
+        let from: (Bound<&dyn SortKey>, _) = (Bound::Included(&(cursor, &[][..])), Bound::Unbounded);
+        let rest = self.0.range::<_, dyn SortKey>(from);
+        for hashed in rest.filter(|hashed| !hashed.pair.value.is_expired(time)) {
             let rounded = hashed.hash >> ROUNDED_BITS;
             if page.len() >= count && last != Some(rounded) {
                 return (page, hashed.hash);
@@ -189,14 +193,14 @@ mod tests {
     fn filled(count: u64) -> Keyspace {
         let mut keys = Keyspace::default();
         for number in 0..count {
-            let value = Value { bytes: Bytes::new(), end: None, version: number };
+            let value = Value { bytes: Bytes::new(), expires_at: None, version: number };
             keys.insert(Bytes::from(number.to_string()), value);
         }
         keys
     }
 
     #[test]
-    fn pages_hold_every_key_once() {
+    fn page_full_scan_returns_every_key_once() {
         for (count, size) in [(0, 3), (1, 3), (1000, 1), (1000, 7), (1000, 5000)] {
             let (keys, mut cursor, mut seen) = (filled(count), 0, Vec::new());
             loop {
@@ -213,10 +217,10 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_a_rounded_cursor_cannot_tell_apart_share_one_page() {
+    fn page_same_rounded_hash_is_not_split() {
         let mut keys = Keyspace::default();
         for hash in [0, 1, (1 << ROUNDED_BITS) - 1, 1 << ROUNDED_BITS, (1 << ROUNDED_BITS) + 5] {
-            let value = Value { bytes: Bytes::new(), end: None, version: hash };
+            let value = Value { bytes: Bytes::new(), expires_at: None, version: hash };
             keys.0.insert(HashedPair { hash, pair: Arc::new(Pair { key: hash.to_string().into(), value }) });
         }
         let (page, next) = keys.page(0, 1, LogTime::ZERO);
@@ -226,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_the_same_place_for_ever() {
+    fn hash_known_keys_is_stable() {
         assert_eq!(hash(b""), 0xcbf2_9ce4_8422_2325);
         assert_eq!(hash(b"foobar"), 0x8594_4171_f739_67e8);
     }

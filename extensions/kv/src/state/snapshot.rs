@@ -1,27 +1,27 @@
-//! [`StoreSnapshot`]: the store at one moment, and its byte form.
+//! [`StoreSnapshot`]: a point-in-time copy of the store, and its encoding.
 //!
 //! ```text
 //! "KV02"  time: u64  changes: u64  count: u64
-//! count x ( end: u64 (0 = none)  version: u64  key_len: u32  value_len: u32  key  value )
+//! count x ( expires_at: u64 (0 = none)  version: u64  key_len: u32  value_len: u32  key  value )
 //! ```
-//! Integers are little-endian, keys in the order of [`Keyspace`](crate::keyspace::Keyspace). The node puts a checksum around it.
+//! Integers are little-endian. Keys are in the order of [`Keyspace`](super::keyspace::Keyspace). The node adds a checksum.
 
 use std::io::{self, BufRead, Read, Write};
 
 use bytes::Bytes;
 use quorate::{Failure, LogTime, Snapshot};
 
-use crate::keyspace::{Pair, Value};
-use crate::store::Store;
+use super::keyspace::{Pair, Value};
+use super::store::Store;
 
 const MAGIC: &[u8; 4] = b"KV02";
-/// Keys that come in their order leave the leaves of a B-tree half empty: each is split once it is full, and nothing comes to
-/// its lower half any more. So every second key goes in first, and the others fill the leaves, in turns of so many.
+/// Number of keys that a restore inserts in each pass. Inserting keys in order leaves the leaves of a B-tree half empty after each split.
+/// So a restore inserts every second key first, and then fills the leaves with the skipped keys.
 const INTERLEAVED: usize = 512;
-/// Reserved for a key or a value before it is read, at most.
+/// Maximum number of bytes allocated for a key or value before its bytes have been read.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
 
-/// The store at one moment; shares its trees with the living one.
+/// A point-in-time copy of the store. The copy shares its trees with the live store.
 #[derive(Clone, Debug)]
 pub struct StoreSnapshot(pub(crate) Store);
 
@@ -31,11 +31,11 @@ impl Snapshot for StoreSnapshot {
         out.write_all(MAGIC)?;
         out.write_all(&self.0.time.0.to_le_bytes())?;
         out.write_all(&self.0.changes.to_le_bytes())?;
-        // What has ended is gone, though some of it may not be cleared away yet.
-        let live = self.0.keys.iter().filter(|pair| !pair.value.has_ended(self.0.time));
+        // Expired keys are omitted, even if they have not been reclaimed yet.
+        let live = self.0.keys.iter().filter(|pair| !pair.value.is_expired(self.0.time));
         out.write_all(&(self.0.live_count() as u64).to_le_bytes())?;
         for Pair { key, value } in live {
-            out.write_all(&value.end.unwrap_or_default().0.to_le_bytes())?;
+            out.write_all(&value.expires_at.unwrap_or_default().0.to_le_bytes())?;
             out.write_all(&value.version.to_le_bytes())?;
             out.write_all(&(key.len() as u32).to_le_bytes())?;
             out.write_all(&(value.bytes.len() as u32).to_le_bytes())?;
@@ -47,7 +47,7 @@ impl Snapshot for StoreSnapshot {
 }
 
 impl StoreSnapshot {
-    /// Reads back what [`write_to`](Snapshot::write_to) wrote.
+    /// Decodes a store from the output of [`write_to`](Snapshot::write_to).
     pub(crate) fn read_from(from: &mut dyn Read) -> Result<Store, Failure> {
         let from = &mut io::BufReader::new(from);
         if &read_array(from)? != MAGIC {
@@ -62,12 +62,12 @@ impl StoreSnapshot {
                 let (key, value) = read_pair(from)?;
                 left -= 1;
                 if number % 2 == 0 {
-                    store.place(key, value);
+                    store.insert(key, value);
                 } else {
                     second.push((key, value));
                 }
             }
-            second.drain(..).for_each(|(key, value)| store.place(key, value));
+            second.drain(..).for_each(|(key, value)| store.insert(key, value));
         }
         store.changes = changes;
         if !from.fill_buf()?.is_empty() {
@@ -78,12 +78,12 @@ impl StoreSnapshot {
 }
 
 fn read_pair(from: &mut impl Read) -> io::Result<(Bytes, Value)> {
-    let end = Some(LogTime(read_u64(from)?)).filter(|end| *end != LogTime::ZERO);
+    let expires_at = Some(LogTime(read_u64(from)?)).filter(|expires_at| *expires_at != LogTime::ZERO);
     let version = read_u64(from)?;
     let (key_len, value_len) = (read_u32(from)?, read_u32(from)?);
     let key = read_bytes(from, key_len)?;
     let bytes = read_bytes(from, value_len)?;
-    Ok((key, Value { bytes, end, version }))
+    Ok((key, Value { bytes, expires_at, version }))
 }
 
 fn read_u64(from: &mut impl Read) -> io::Result<u64> {
@@ -100,7 +100,7 @@ fn read_array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
     Ok(array)
 }
 
-/// Reserves little that is not there, whatever the length says, and keeps nothing that is not needed.
+/// Reads `length` bytes into a buffer without spare capacity. A corrupt `length` cannot cause a large allocation.
 fn read_bytes(from: &mut impl Read, length: u32) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity((length as usize).min(RESERVED_BYTES_MAX));
     from.take(length.into()).read_to_end(&mut bytes)?;

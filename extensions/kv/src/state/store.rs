@@ -1,50 +1,51 @@
-//! [`Store`]: the replicated state, a map of keys to values, some of which end at a time.
+//! [`Store`]: the state machine, a map of keys to values with optional TTLs.
 //!
-//! **Time is the log's.** A key is gone once the log time has reached its end, and log time moves only as commands are
-//! applied: every replica loses the key at the same place in the log, today and on replay. Nothing has to be removed for
-//! that. Each command also clears away a few keys that have ended ([`RECLAIMED_PER_COMMAND_MAX`]), so that memory comes
-//! back at a bounded cost per command. Some replicas may hold ended keys that others do not, so no answer depends on them.
+//! **Keys expire by log time.** Log time advances only when a command is applied. So every replica expires a key at the same position in
+//! the log, also on replay. An expired key is invisible at once, and is removed lazily: each command reclaims up to
+//! `RECLAIMED_PER_COMMAND_MAX` keys, which bounds its cost. Replicas may differ in the expired keys that they still hold, so no response
+//! may depend on those keys.
 //!
-//! **A query outside the log** sees time pass as well, on the wall clock of the node that serves it. That clock may only
-//! raise a doubt, never settle it: were a key hidden here because this node's clock runs ahead, it would show again on
-//! the next node, and reads would not be linearizable. So a query that concerns a key between log time and wall time is
-//! [`Undecided`]. The server then sends it through the log, whose time moves on by that, and the answer holds everywhere.
+//! **A query outside the log** also gets the wall clock of the serving node. That clock must not expire a key: if it runs ahead, the key
+//! would reappear on the next node, and reads would not be linearizable. So a query on a key that expires between log time and wall time
+//! fails with `Undecided`. The server then proposes the query, which advances log time, and the response is valid on every node.
 
 use bytes::Bytes;
 use quorate::{ApplyContext, Failure, LogTime, StateMachine};
 
-use crate::command::{Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit};
-use crate::expiry::Expiries;
-use crate::keyspace::{Keyspace, Value};
-use crate::snapshot::StoreSnapshot;
-use crate::{glob, integer};
+use super::command::{Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit};
+use super::expiry::Expiries;
+use super::glob;
+use super::integer;
+use super::keyspace::{Keyspace, Value};
+use super::snapshot::StoreSnapshot;
 
-/// How many ended keys a command clears away. More than the one key that most commands bring, so it catches up.
-pub const RECLAIMED_PER_COMMAND_MAX: usize = 16;
-/// How many keys a DBSIZE through the log removes. While no client writes, members remove expired keys with it.
-pub const RECLAIMED_BY_COUNT_MAX: usize = 1000;
-/// The most that an answer of several parts may take. A short command can ask for a thousand long values, and every replica
-/// puts the answer together.
-pub const ANSWER_BYTES_MAX: usize = 32 << 20;
-/// A store with more keys runs on a thread of its own: on the node's task, KEYS and FLUSHALL would delay heartbeats.
-pub const INLINE_KEYS_MAX: usize = 100_000;
+/// Maximum number of expired keys that a command removes. Most commands add at most 1 key, so removal catches up.
+pub(crate) const RECLAIMED_PER_COMMAND_MAX: usize = 16;
+/// Maximum number of expired keys that a DBSIZE in the log removes. The sweeper proposes DBSIZE while no client writes.
+pub(crate) const RECLAIMED_BY_COUNT_MAX: usize = 1000;
+/// Maximum size in bytes of a response with several parts. A short command can request 1,000 large values, and every replica builds the
+/// response.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// Maximum number of keys for applying commands on the node's task. With more keys, KEYS and FLUSHALL would delay heartbeats, so the store
+/// moves to its own thread.
+pub(crate) const INLINE_KEYS_MAX: usize = 100_000;
 
-/// The replicated state. Cloning is cheap: the trees are shared until one side changes.
+/// The replicated key-value state. The trees are copy-on-write, so cloning is cheap.
 #[derive(Clone, Default, Debug)]
 pub struct Store {
-    /// The time of the last command applied.
+    /// The log time of the last applied command.
     pub(crate) time: LogTime,
-    /// How often a key was changed.
+    /// Number of values written so far. The source of versions.
     pub(crate) changes: u64,
-    /// Every key that has not been cleared away, ended ones among them.
+    /// All keys, including expired keys that have not been reclaimed.
     pub(crate) keys: Keyspace,
-    /// The keys of `keys` that have an end, by that end.
+    /// The keys of `keys` that have a TTL, by expiry time.
     pub(crate) expiries: Expiries,
 }
 
-/// Log time does not decide yet whether a key has expired.
+/// The error of a query that depends on a key that has expired by the wall clock, but not by log time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Undecided;
+pub(crate) struct Undecided;
 
 impl StateMachine for Store {
     type Command = Command;
@@ -56,7 +57,7 @@ impl StateMachine for Store {
         let is_count = matches!(command, Command::Step(Step::Query(Query::Count)));
         self.reclaim(if is_count { RECLAIMED_BY_COUNT_MAX } else { RECLAIMED_PER_COMMAND_MAX });
         match command {
-            Command::Step(step) => self.change(step),
+            Command::Step(step) => self.apply_step(step),
             Command::Transaction { watched, steps } => self.transact(&watched, steps),
         }
     }
@@ -75,58 +76,59 @@ impl StateMachine for Store {
     }
 }
 
-/// Questions.
+/// Reads.
 impl Store {
-    /// Answers a query as of `now`, the wall clock of the node that serves it. At the log's own time, or before it,
-    /// nothing is undecided.
-    pub fn answer(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
+    /// Evaluates a query. `now` is the wall clock of the serving node. Never fails if `now` is at or before the log time.
+    pub(crate) fn evaluate(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
         let response = self.respond(query, now)?;
         let is_one = matches!(response, Response::Value(_));
-        Ok(if is_one || response.bytes() <= ANSWER_BYTES_MAX { response } else { Response::LeftOut })
+        Ok(if is_one || response.bytes() <= RESPONSE_BYTES_MAX { response } else { Response::LeftOut })
     }
 
     fn respond(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
-        let value_of = |key: &Bytes| Ok(self.at(key, now)?.map(|value| value.bytes.clone()));
+        let value_of = |key: &Bytes| Ok(self.get_decided(key, now)?.map(|value| value.bytes.clone()));
         Ok(match query {
             Query::Get(key) => value_of(key)?.into(),
             Query::GetMany(keys) => Response::Values(keys.iter().map(value_of).collect::<Result<_, _>>()?),
-            Query::Length(key) => Response::count(self.at(key, now)?.map_or(0, |value| value.bytes.len())),
+            Query::Length(key) => {
+                Response::count(self.get_decided(key, now)?.map_or(0, |value| value.bytes.len()))
+            }
             Query::Exists(keys) => {
-                let present = keys.iter().map(|key| Ok(i64::from(self.at(key, now)?.is_some())));
+                let present = keys.iter().map(|key| Ok(i64::from(self.get_decided(key, now)?.is_some())));
                 Response::Integer(present.sum::<Result<_, _>>()?)
             }
             Query::TimeToLive { key, unit } => self.time_to_live(key, *unit, now)?,
             Query::Keys(pattern) => Response::Values(self.matching(pattern, now)?),
             Query::Scan { cursor, pattern, count } => self.scan(*cursor, pattern, *count, now)?,
             Query::Count => {
-                self.settled(now)?;
+                self.check_decided(now)?;
                 Response::count(self.live_count())
             }
-            Query::Type(key) => match self.at(key, now)? {
+            Query::Type(key) => match self.get_decided(key, now)? {
                 Some(_) => Response::TypeString,
                 None => Response::TypeNone,
             },
         })
     }
 
-    /// The value under a key, if that is certain.
-    fn at(&self, key: &Bytes, now: LogTime) -> Result<Option<&Value>, Undecided> {
+    /// Returns the value of `key`. Fails if the key expires between the log time and `now`.
+    fn get_decided(&self, key: &Bytes, now: LogTime) -> Result<Option<&Value>, Undecided> {
         match self.live(key) {
-            Some(value) if value.has_ended(now) => Err(Undecided),
+            Some(value) if value.is_expired(now) => Err(Undecided),
             value => Ok(value),
         }
     }
 
-    /// Whether it is certain which keys there are.
-    fn settled(&self, now: LogTime) -> Result<(), Undecided> {
-        if self.expiries.any_ends_between(self.time, now) { Err(Undecided) } else { Ok(()) }
+    /// Fails if any key expires between the log time and `now`.
+    fn check_decided(&self, now: LogTime) -> Result<(), Undecided> {
+        if self.expiries.any_expires_between(self.time, now) { Err(Undecided) } else { Ok(()) }
     }
 
-    /// As Redis counts: -2 without the key, -1 without an end, seconds rounded to the nearest.
+    /// Returns the TTL as Redis does: -2 for a missing key, -1 for a key without TTL, and seconds rounded to the nearest.
     fn time_to_live(&self, key: &Bytes, unit: Unit, now: LogTime) -> Result<Response, Undecided> {
-        let Some(value) = self.at(key, now)? else { return Ok(Response::Integer(-2)) };
-        let Some(end) = value.end else { return Ok(Response::Integer(-1)) };
-        let millis = i64::try_from(end.millis_since(self.time.max(now))).unwrap_or(i64::MAX);
+        let Some(value) = self.get_decided(key, now)? else { return Ok(Response::Integer(-2)) };
+        let Some(expires_at) = value.expires_at else { return Ok(Response::Integer(-1)) };
+        let millis = i64::try_from(expires_at.millis_since(self.time.max(now))).unwrap_or(i64::MAX);
         Ok(Response::Integer(match unit {
             Unit::Seconds => millis.saturating_add(500) / 1000,
             Unit::Millis => millis,
@@ -134,8 +136,8 @@ impl Store {
     }
 
     fn matching(&self, pattern: &[u8], now: LogTime) -> Result<Vec<Option<Bytes>>, Undecided> {
-        self.settled(now)?;
-        let live = self.keys.iter().filter(|pair| !pair.value.has_ended(self.time));
+        self.check_decided(now)?;
+        let live = self.keys.iter().filter(|pair| !pair.value.is_expired(self.time));
         let matching = live.map(|pair| &pair.key).filter(|key| glob::matches(pattern, key));
         let mut matching: Vec<_> = matching.cloned().map(Some).collect();
         matching.sort_unstable();
@@ -147,7 +149,7 @@ impl Store {
         let (page, cursor) = self.keys.page(cursor, count, self.time);
         let mut keys = Vec::new();
         for pair in page.into_iter().filter(|pair| glob::matches(pattern, &pair.key)) {
-            if pair.value.has_ended(now) {
+            if pair.value.is_expired(now) {
                 return Err(Undecided);
             }
             keys.push(pair.key.clone());
@@ -155,60 +157,63 @@ impl Store {
         Ok(Response::Page { cursor, keys })
     }
 
-    /// The values of these keys.
-    pub fn found(&self, keys: Vec<Bytes>, now: LogTime) -> Result<Vec<(Bytes, Option<Value>)>, Undecided> {
-        let found = |key: Bytes| Ok((key.clone(), self.at(&key, now)?.cloned()));
-        keys.into_iter().map(found).collect()
+    /// Returns each of `keys` with its value. Fails if any of the keys expires between the log time and `now`.
+    pub(crate) fn get_many(
+        &self,
+        keys: Vec<Bytes>,
+        now: LogTime,
+    ) -> Result<Vec<(Bytes, Option<Value>)>, Undecided> {
+        let lookup = |key: Bytes| Ok((key.clone(), self.get_decided(&key, now)?.cloned()));
+        keys.into_iter().map(lookup).collect()
     }
 
-    /// The key that ended before all others that are still held, and when; it may end yet.
-    pub fn first_to_end(&self) -> Option<(LogTime, Bytes)> {
+    /// Returns the earliest expiry time among the stored keys, and its key. The time may be in the future.
+    pub(crate) fn next_expiry(&self) -> Option<(LogTime, Bytes)> {
         self.expiries.first()
     }
 
-    /// How many keys there are by log time.
+    /// Returns the number of keys that have not expired by log time.
     pub(crate) fn live_count(&self) -> usize {
-        self.keys.len() - self.expiries.count_ended(self.time)
+        self.keys.len() - self.expiries.count_expired(self.time)
     }
 
-    /// How many keys there are by log time, and how many of them have an end.
+    /// Returns the number of unexpired keys, and the number of unexpired keys with a TTL.
     pub fn counts(&self) -> (usize, usize) {
-        (self.live_count(), self.expiries.len() - self.expiries.count_ended(self.time))
+        (self.live_count(), self.expiries.len() - self.expiries.count_expired(self.time))
     }
 
-    /// What a transaction that watches this key compares. `None` while there is no such key.
+    /// Returns the version that WATCH compares, or `None` if the key does not exist.
     fn version(&self, key: &Bytes) -> Option<u64> {
         self.live(key).map(|value| value.version)
     }
 
-    /// The value under a key by log time.
+    /// Returns the value of `key`, unless the key has expired by log time.
     fn live(&self, key: &Bytes) -> Option<&Value> {
-        self.keys.get(key).filter(|value| !value.has_ended(self.time))
+        self.keys.get(key).filter(|value| !value.is_expired(self.time))
     }
 }
 
-/// Changes.
+/// Writes.
 impl Store {
-    /// All commands, as one; or none, if a key that was watched has changed since.
+    /// Applies all `steps`, or no step if a watched key has changed.
     fn transact(&mut self, watched: &[(Bytes, Option<u64>)], steps: Vec<Step>) -> Response {
         let unchanged = |(key, version): &(Bytes, Option<u64>)| self.version(key) == *version;
         if !watched.iter().all(unchanged) {
             return Response::Aborted;
         }
-        let mut room = ANSWER_BYTES_MAX;
+        let mut remaining_bytes = RESPONSE_BYTES_MAX;
         let responses = steps.into_iter().map(|step| {
-            if room == 0 && matches!(step, Step::Query(_)) {
+            if remaining_bytes == 0 && matches!(step, Step::Query(_)) {
                 return Response::LeftOut;
             }
-            let response = self.change(step);
-            room = room.saturating_sub(response.bytes());
-            if room > 0 { response } else { Response::LeftOut }
+            let response = self.apply_step(step);
+            remaining_bytes = remaining_bytes.saturating_sub(response.bytes());
+            if remaining_bytes > 0 { response } else { Response::LeftOut }
         });
         Response::Many(responses.collect())
     }
 
-    /// Carries out one step.
-    fn change(&mut self, step: Step) -> Response {
+    fn apply_step(&mut self, step: Step) -> Response {
         match step {
             Step::Set(set) => self.set(set),
             Step::SetMany(pairs) => {
@@ -227,24 +232,26 @@ impl Store {
                 (self.keys, self.expiries) = (Keyspace::default(), Expiries::default());
                 Response::Ok
             }
-            Step::Query(query) => self.answer(&query, self.time).expect("the log's own time decides"),
+            Step::Query(query) => {
+                self.evaluate(&query, self.time).expect("no expiry is undecided at log time")
+            }
         }
     }
 
     fn set(&mut self, Set { key, value, condition, lifetime, answer }: Set) -> Response {
-        // A plain SET, and most are plain, need not look at what was there.
-        let looks =
+        // Most SETs are plain, and need no lookup of the previous value.
+        let needs_previous =
             condition != Condition::Always || lifetime == Lifetime::Kept || answer == SetAnswer::Previous;
-        let before = if looks { self.live(&key) } else { None };
+        let before = if needs_previous { self.live(&key) } else { None };
         let happens = match condition {
             Condition::Always => true,
             Condition::IfAbsent => before.is_none(),
             Condition::IfPresent => before.is_some(),
         };
-        let end = match lifetime {
+        let expires_at = match lifetime {
             Lifetime::Unlimited => None,
             Lifetime::Millis(millis) => Some(LogTime(self.time.0.saturating_add(millis))),
-            Lifetime::Kept => before.and_then(|before| before.end),
+            Lifetime::Kept => before.and_then(|before| before.expires_at),
         };
         let response = match answer {
             SetAnswer::Previous => before.map(|before| before.bytes.clone()).into(),
@@ -253,34 +260,34 @@ impl Store {
             SetAnswer::Done => Response::Nil,
         };
         if happens {
-            self.put(key, value, end);
+            self.put(key, value, expires_at);
         }
         response
     }
 
     fn add(&mut self, key: Bytes, delta: i64) -> Response {
-        let (before, end) = match self.live(&key) {
+        let (before, expires_at) = match self.live(&key) {
             None => (0, None),
             Some(value) => match integer::parse(&value.bytes) {
                 None => return Response::Refused(Refusal::NotAnInteger),
-                Some(before) => (before, value.end),
+                Some(before) => (before, value.expires_at),
             },
         };
         let Some(after) = before.checked_add(delta) else {
             return Response::Refused(Refusal::Overflow);
         };
-        self.put(key, after.to_string().into(), end);
+        self.put(key, after.to_string().into(), expires_at);
         Response::Integer(after)
     }
 
     fn append(&mut self, key: Bytes, tail: &[u8], value_bytes_max: u64) -> Response {
-        let (head, end) =
-            self.live(&key).map_or((Bytes::new(), None), |value| (value.bytes.clone(), value.end));
+        let (head, expires_at) =
+            self.live(&key).map_or((Bytes::new(), None), |value| (value.bytes.clone(), value.expires_at));
         let length = head.len() + tail.len();
         if length as u64 > value_bytes_max {
             return Response::Refused(Refusal::TooLong);
         }
-        self.put(key, [&head, tail].concat().into(), end);
+        self.put(key, [&head, tail].concat().into(), expires_at);
         Response::count(length)
     }
 
@@ -296,49 +303,51 @@ impl Store {
     }
 
     fn persist(&mut self, key: Bytes) -> bool {
-        let Some(value) = self.live(&key).filter(|value| value.end.is_some()) else { return false };
+        let Some(value) = self.live(&key).filter(|value| value.expires_at.is_some()) else { return false };
         let bytes = value.bytes.clone();
         self.put(key, bytes, None);
         true
     }
 
     fn compare_and_set(&mut self, key: &Bytes, old: &[u8], new: Bytes) -> bool {
-        let Some(end) = self.live(key).filter(|value| value.bytes == old).map(|value| value.end) else {
+        let Some(expires_at) =
+            self.live(key).filter(|value| value.bytes == old).map(|value| value.expires_at)
+        else {
             return false;
         };
-        self.put(key.clone(), new, end);
+        self.put(key.clone(), new, expires_at);
         true
     }
 
-    fn put(&mut self, key: Bytes, bytes: Bytes, end: Option<LogTime>) {
+    fn put(&mut self, key: Bytes, bytes: Bytes, expires_at: Option<LogTime>) {
         self.changes += 1;
-        self.place(key, Value { bytes, end, version: self.changes });
+        self.insert(key, Value { bytes, expires_at, version: self.changes });
     }
 
-    /// Every value passes here, so that map and index agree.
-    pub(crate) fn place(&mut self, key: Bytes, value: Value) {
-        let end = value.end;
-        if let Some(end) = end {
-            self.expiries.insert(end, key.clone());
+    /// Inserts a value and updates the expiry index. Every insertion goes through this function.
+    pub(crate) fn insert(&mut self, key: Bytes, value: Value) {
+        let expires_at = value.expires_at;
+        if let Some(expires_at) = expires_at {
+            self.expiries.insert(expires_at, key.clone());
         }
         let Some(before) = self.keys.insert(key, value) else { return };
-        if let Some(end_before) = before.value.end.filter(|before| Some(*before) != end) {
-            self.expiries.remove(end_before, &before.key);
+        if let Some(previous_expiry) = before.value.expires_at.filter(|before| Some(*before) != expires_at) {
+            self.expiries.remove(previous_expiry, &before.key);
         }
     }
 
-    /// Whether there was such a key.
+    /// Removes `key`. Returns whether the key existed and had not expired.
     fn remove(&mut self, key: &Bytes) -> bool {
         let Some(before) = self.keys.remove(key) else { return false };
-        if let Some(end) = before.value.end {
-            self.expiries.remove(end, key);
+        if let Some(expires_at) = before.value.expires_at {
+            self.expiries.remove(expires_at, key);
         }
-        !before.value.has_ended(self.time)
+        !before.value.is_expired(self.time)
     }
 
     fn reclaim(&mut self, keys_max: usize) {
         for _ in 0..keys_max {
-            let Some(key) = self.expiries.pop_ended(self.time) else { return };
+            let Some(key) = self.expiries.pop_expired(self.time) else { return };
             self.keys.remove(&key);
         }
     }

@@ -1,21 +1,23 @@
-//! What the store answers, how its keys end, and that a snapshot is the whole of it.
+//! Tests of the store: responses, expiry and snapshots.
 
 use bytes::Bytes;
 use quorate::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 
-use crate::command::{Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit};
-use crate::limits::Limits;
-use crate::request::Request;
-use crate::store::{RECLAIMED_BY_COUNT_MAX, RECLAIMED_PER_COMMAND_MAX, Store, Undecided};
+use crate::protocol::limits::Limits;
+use crate::protocol::request::Request;
+use crate::state::command::{
+    Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit,
+};
+use crate::state::store::{RECLAIMED_BY_COUNT_MAX, RECLAIMED_PER_COMMAND_MAX, Store, Undecided};
 
-/// A store that is spoken to in the words of the protocol.
+/// A store that takes Redis commands as text.
 #[derive(Default)]
-struct Served {
+struct TestStore {
     store: Store,
     index: u64,
 }
 
-impl Served {
+impl TestStore {
     fn at(&mut self, time: u64, words: &str) -> Response {
         self.index += 1;
         let at = ApplyContext { index: Index(self.index), offset: 0, time: LogTime(time) };
@@ -25,7 +27,7 @@ impl Served {
 
 fn step(words: &str) -> Step {
     let words: Vec<Bytes> = words.split(' ').map(|word| word.to_owned().into()).collect();
-    match Request::read(&words, &Limits::default()) {
+    match Request::parse(&words, &Limits::default()) {
         Request::Step(step) => step,
         Request::Query(query, _) => Step::Query(query),
         other => panic!("{words:?} is not for the store but {other:?}"),
@@ -44,8 +46,8 @@ const ONE: Response = Response::Integer(1);
 const ZERO: Response = Response::Integer(0);
 
 #[test]
-fn commands_do_what_redis_documents() {
-    let mut served = Served::default();
+fn apply_command_table_responds_as_redis_documents() {
+    let mut served = TestStore::default();
     let table = [
         ("GET k", Response::Nil),
         ("SET k v", Response::Ok),
@@ -83,12 +85,12 @@ fn commands_do_what_redis_documents() {
 }
 
 #[test]
-fn a_key_ends_with_the_log_time_and_comes_back_only_as_a_new_one() {
-    let mut served = Served::default();
+fn key_expired_by_log_time_stays_expired() {
+    let mut served = TestStore::default();
     served.at(1000, "SET k v PX 500");
     assert_eq!(served.at(1200, "PTTL k"), Response::Integer(300));
     assert_eq!(served.at(1499, "GET k"), value("v"));
-    // Log time never goes back, so what is over stays over.
+    // Log time is monotonic, so an expired key stays expired.
     assert_eq!(served.at(1500, "GET k"), Response::Nil);
     assert_eq!(served.at(1400, "GET k"), Response::Nil);
     assert_eq!(served.at(1500, "TTL k"), Response::Integer(-2));
@@ -97,8 +99,8 @@ fn a_key_ends_with_the_log_time_and_comes_back_only_as_a_new_one() {
 }
 
 #[test]
-fn a_time_to_live_is_kept_replaced_and_lifted() {
-    let mut served = Served::default();
+fn ttl_after_writes_is_kept_replaced_or_removed() {
+    let mut served = TestStore::default();
     let table = [
         ("SET k 1 EX 10", Response::Ok),
         ("INCR k", Response::Integer(2)),
@@ -121,12 +123,12 @@ fn a_time_to_live_is_kept_replaced_and_lifted() {
     for (words, expected) in table {
         assert_eq!(served.at(0, words), expected, "{words}");
     }
-    assert_eq!(served.store.expiries.count_ended(LogTime(u64::MAX)), 0);
+    assert_eq!(served.store.expiries.count_expired(LogTime(u64::MAX)), 0);
 }
 
 #[test]
-fn ended_keys_are_cleared_away_a_few_at_a_time_and_never_counted() {
-    let mut served = Served::default();
+fn expired_keys_are_hidden_and_reclaimed_incrementally() {
+    let mut served = TestStore::default();
     let many = RECLAIMED_PER_COMMAND_MAX * 3;
     for number in 0..many {
         served.at(0, &format!("SET {number} v PX {}", 1 + number));
@@ -139,35 +141,35 @@ fn ended_keys_are_cleared_away_a_few_at_a_time_and_never_counted() {
     assert_eq!(served.at(1_000_000, "KEYS *"), values(&[]));
 }
 
-/// What a member does while no client writes: log time advances, and many expired keys are removed at once.
+/// The sweeper proposes DBSIZE to advance log time and to remove many expired keys at once.
 #[test]
-fn keys_that_ended_go_with_a_few_counts() {
-    let mut served = Served::default();
+fn dbsize_with_expired_keys_reclaims_a_large_batch() {
+    let mut served = TestStore::default();
     let many = RECLAIMED_BY_COUNT_MAX * 2;
     for number in 0..many {
         served.at(0, &format!("SET {number} v PX 12"));
     }
     served.at(0, "SET stays v");
-    assert_eq!(served.store.first_to_end(), Some((LogTime(12), "0".into())));
+    assert_eq!(served.store.next_expiry(), Some((LogTime(12), "0".into())));
     for cleared in 1..=2 {
         assert_eq!(served.at(100, "DBSIZE"), ONE);
         assert_eq!(served.store.keys.len(), 1 + many - cleared * RECLAIMED_BY_COUNT_MAX);
     }
-    assert_eq!(served.store.first_to_end(), None);
+    assert_eq!(served.store.next_expiry(), None);
 }
 
-/// A member that was restored from a snapshot holds no expired keys; the others may, which no answer shows.
+/// A member that was restored from a snapshot holds no expired keys. Other members may hold some, but must respond in the same way.
 #[test]
-fn what_has_ended_is_in_no_snapshot_and_in_no_answer() {
-    let mut held = Served::default();
+fn expired_keys_are_absent_from_snapshots_and_responses() {
+    let mut held = TestStore::default();
     for number in 0..200 {
         held.at(0, &format!("SET {number} v PX {}", if number % 2 == 0 { 10 } else { 10_000 }));
     }
     held.at(20, "SET last v");
-    assert!(held.store.keys.len() > 101, "some that ended are still held");
+    assert!(held.store.keys.len() > 101, "some expired keys are still stored");
     let mut bytes = Vec::new();
     held.store.snapshot().write_to(&mut bytes).unwrap();
-    let mut restored = Served::default();
+    let mut restored = TestStore::default();
     restored.store.restore(&mut &bytes[..]).unwrap();
     assert_eq!(restored.store.keys.len(), 101);
     for words in ["DBSIZE", "SCAN 0", "SCAN 0 COUNT 70", "KEYS *", "EXISTS 0 1 2", "DEL 4 5", "SETNX 6 v"] {
@@ -176,33 +178,33 @@ fn what_has_ended_is_in_no_snapshot_and_in_no_answer() {
 }
 
 #[test]
-fn a_query_between_log_time_and_wall_time_is_left_to_the_log() {
-    let mut served = Served::default();
+fn query_expiry_between_log_and_wall_time_is_undecided() {
+    let mut served = TestStore::default();
     served.at(1000, "SET short v PX 500");
     served.at(1000, "SET long v PX 5000");
     served.at(1000, "SET for-ever v");
     let get = |key: &'static str| Query::Get(key.into());
-    let answer = |served: &Served, query: &Query, now: u64| served.store.answer(query, LogTime(now));
+    let evaluate = |served: &TestStore, query: &Query, now: u64| served.store.evaluate(query, LogTime(now));
 
-    assert_eq!(answer(&served, &get("short"), 1499), Ok(value("v")));
-    assert_eq!(answer(&served, &Query::Count, 1499), Ok(Response::Integer(3)));
+    assert_eq!(evaluate(&served, &get("short"), 1499), Ok(value("v")));
+    assert_eq!(evaluate(&served, &Query::Count, 1499), Ok(Response::Integer(3)));
     for query in [get("short"), Query::Count, Query::Keys("*".into()), Query::Exists(vec!["short".into()])] {
-        assert_eq!(answer(&served, &query, 1500), Err(Undecided), "{query:?}");
+        assert_eq!(evaluate(&served, &query, 1500), Err(Undecided), "{query:?}");
     }
-    assert_eq!(answer(&served, &get("for-ever"), 1500), Ok(value("v")));
+    assert_eq!(evaluate(&served, &get("for-ever"), 1500), Ok(value("v")));
     let time_to_live = Query::TimeToLive { key: "long".into(), unit: Unit::Millis };
-    assert_eq!(answer(&served, &time_to_live, 1500), Ok(Response::Integer(4500)));
-    // A wall clock that runs behind the log changes nothing.
-    assert_eq!(answer(&served, &time_to_live, 1), Ok(Response::Integer(5000)));
+    assert_eq!(evaluate(&served, &time_to_live, 1500), Ok(Response::Integer(4500)));
+    // A wall clock behind the log time is ignored.
+    assert_eq!(evaluate(&served, &time_to_live, 1), Ok(Response::Integer(5000)));
 
     served.at(1500, "GET short");
-    assert_eq!(answer(&served, &get("short"), 1), Ok(Response::Nil));
-    assert_eq!(answer(&served, &Query::Count, 1500), Ok(Response::Integer(2)));
+    assert_eq!(evaluate(&served, &get("short"), 1), Ok(Response::Nil));
+    assert_eq!(evaluate(&served, &Query::Count, 1500), Ok(Response::Integer(2)));
 }
 
 #[test]
-fn a_snapshot_is_of_one_moment_and_restores_to_the_same_store() {
-    let mut served = Served::default();
+fn snapshot_after_later_writes_restores_original_store() {
+    let mut served = TestStore::default();
     for number in 0..100 {
         served.at(number, &format!("SET key-{number} value-{number} PX 1000"));
     }
@@ -226,8 +228,8 @@ fn a_snapshot_is_of_one_moment_and_restores_to_the_same_store() {
 }
 
 #[test]
-fn a_limit_travels_with_the_command_it_limits() {
-    let mut served = Served::default();
+fn append_over_limit_in_command_is_rejected() {
+    let mut served = TestStore::default();
     served.at(0, "SET k 12345678");
     let append = Step::Append { key: "k".into(), tail: "9".into(), value_bytes_max: 8 };
     let at = ApplyContext { index: Index(2), offset: 0, time: LogTime::ZERO };
@@ -236,7 +238,7 @@ fn a_limit_travels_with_the_command_it_limits() {
 }
 
 #[test]
-fn words_become_commands() {
+fn parse_set_options_yields_step() {
     let plain = Set {
         key: "k".into(),
         value: "v".into(),
@@ -254,21 +256,21 @@ fn words_become_commands() {
     assert_eq!(step("set k v Ex 2 gET xx"), Step::Set(full));
 }
 
-/// Every replica puts the answer together: one that has no room for it would have none at its next start either.
+/// Every replica builds the response. A replica that ran out of memory for it would do so again on replay.
 #[test]
-fn a_short_command_gets_no_endless_answer() {
-    let mut served = Served::default();
+fn response_over_size_limit_is_omitted() {
+    let mut served = TestStore::default();
     let long = Bytes::from(vec![7; 1 << 20]);
     let at = |index| ApplyContext { index: Index(index), offset: 0, time: LogTime::ZERO };
     served.store.apply(at(1), Step::SetMany(vec![("k".into(), long.clone())]).into());
 
     let all = Query::GetMany(vec!["k".into(); 33]);
-    assert_eq!(served.store.answer(&all, LogTime::ZERO), Ok(Response::LeftOut));
+    assert_eq!(served.store.evaluate(&all, LogTime::ZERO), Ok(Response::LeftOut));
     let mut steps = vec![Step::Query(Query::Get("k".into())); 40];
     steps.push(Step::Add { key: "n".into(), delta: 1 });
     let answered = served.store.apply(at(2), Command::Transaction { watched: Vec::new(), steps });
-    let Response::Many(answers) = answered else { panic!("not answered as a transaction: {answered:?}") };
-    assert_eq!((answers.len(), &answers[0]), (41, &Response::Value(long)));
-    assert_eq!(answers[31..], vec![Response::LeftOut; 10]);
-    assert_eq!(served.at(0, "GET n"), value("1"), "what was to change has changed");
+    let Response::Many(replies) = answered else { panic!("not answered as a transaction: {answered:?}") };
+    assert_eq!((replies.len(), &replies[0]), (41, &Response::Value(long)));
+    assert_eq!(replies[31..], vec![Response::LeftOut; 10]);
+    assert_eq!(served.at(0, "GET n"), value("1"), "the write was applied");
 }

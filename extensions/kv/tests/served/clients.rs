@@ -1,4 +1,4 @@
-//! Clients of many kinds at once: pipelines, readers behind writers, and clients that ask too much.
+//! Concurrent clients: the order within pipelines, expiry across members, and limits.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use redis::RedisResult;
 use crate::processes::{Cluster, MEMBERS, command, wait_for};
 
 #[test]
-fn the_commands_of_one_connection_take_effect_in_their_order() {
+fn pipelined_commands_take_effect_in_order() {
     let cluster = Cluster::start();
     scope(|threads| {
         for id in MEMBERS {
@@ -22,9 +22,9 @@ fn the_commands_of_one_connection_take_effect_in_their_order() {
                     for _ in 0..100 {
                         pipeline.cmd("INCR").arg(&key).cmd("GET").arg(&key).cmd("GET").arg(&key);
                     }
-                    let answers: Vec<i64> = pipeline.query(&mut connection).expect("a healthy cluster");
+                    let replies: Vec<i64> = pipeline.query(&mut connection).expect("a healthy cluster");
                     let expected = (1..=100).flat_map(|number| [round * 100 + number; 3]);
-                    assert_eq!(answers, expected.collect::<Vec<_>>());
+                    assert_eq!(replies, expected.collect::<Vec<_>>());
                 }
             });
         }
@@ -32,7 +32,7 @@ fn the_commands_of_one_connection_take_effect_in_their_order() {
 }
 
 #[test]
-fn a_key_that_ended_is_gone_everywhere_at_once() {
+fn expired_key_never_reappears_on_any_member() {
     let cluster = Cluster::start();
     let mut connections = MEMBERS.map(|id| cluster.connect(id).expect("all members serve"));
     for _ in 0..5 {
@@ -48,40 +48,40 @@ fn a_key_that_ended_is_gone_everywhere_at_once() {
 }
 
 #[test]
-fn exceeding_a_limit_is_an_error() {
+fn client_over_limit_gets_error() {
     let limits = ["--key-bytes-max", "10", "--value-bytes-max", "20", "--request-bytes-max", "1000"];
     let cluster = Cluster::start_with(
         &[&limits[..], &["--connections-max", "5", "--pipeline-depth-max", "3"]].concat(),
     );
     let mut connection = cluster.connect(1).expect("all members serve");
-    let mut ask = |words: &[&str]| -> RedisResult<String> { command(words).query(&mut connection) };
+    let mut query = |words: &[&str]| -> RedisResult<String> { command(words).query(&mut connection) };
     let too_long = "x".repeat(21);
-    let said = |answer: RedisResult<String>| answer.expect_err("it is beyond the limit").to_string();
+    let output = |reply: RedisResult<String>| reply.expect_err("the command exceeds the limit").to_string();
 
-    assert!(said(ask(&["GET", &too_long])).contains("key exceeds maximum allowed size (10 bytes)"));
-    assert!(said(ask(&["SET", "k", &too_long])).contains("string exceeds maximum allowed size"));
-    assert_eq!(ask(&["SET", "k", &too_long[1..]]).expect("it is within"), "OK");
-    assert!(said(ask(&["APPEND", "k", "x"])).contains("string exceeds maximum allowed size"));
-    // The connection is none the worse for it; a command beyond all bounds ends it.
-    assert!(said(ask(&["SET", "k", &"x".repeat(5000)])).contains("a command is limited to 1000 bytes"));
+    assert!(output(query(&["GET", &too_long])).contains("key exceeds maximum allowed size (10 bytes)"));
+    assert!(output(query(&["SET", "k", &too_long])).contains("string exceeds maximum allowed size"));
+    assert_eq!(query(&["SET", "k", &too_long[1..]]).expect("the value is within the limit"), "OK");
+    assert!(output(query(&["APPEND", "k", "x"])).contains("string exceeds maximum allowed size"));
+    // The errors above left the connection usable. An oversized command closes the connection.
+    assert!(output(query(&["SET", "k", &"x".repeat(5000)])).contains("a command is limited to 1000 bytes"));
 
     let mut connection = cluster.connect(1).expect("all members serve");
     let mut pipeline = redis::pipe();
     for _ in 0..50 {
         pipeline.cmd("INCR").arg("n");
     }
-    let answers: Vec<i64> = pipeline.query(&mut connection).expect("a pipeline may be longer than the limit");
-    assert_eq!(answers, (1..=50).collect::<Vec<_>>());
+    let replies: Vec<i64> = pipeline.query(&mut connection).expect("a pipeline may be longer than the limit");
+    assert_eq!(replies, (1..=50).collect::<Vec<_>>());
 
     let mut admitted = vec![connection];
     while admitted.len() < 5 {
-        admitted.push(wait_for("the room of those before", || cluster.connect(1).ok()));
+        admitted.push(wait_for("earlier connections to close", || cluster.connect(1).ok()));
     }
     let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
         .expect("the member accepts it, to send the reason");
-    let mut told = String::new();
-    one_more.read_to_string(&mut told).expect("and the connection is closed");
-    assert_eq!(told, "-ERR max number of clients reached\r\n");
+    let mut output = String::new();
+    one_more.read_to_string(&mut output).expect("the server closes the connection");
+    assert_eq!(output, "-ERR max number of clients reached\r\n");
     drop(admitted);
-    wait_for("room for a connection", || cluster.connect(1).ok());
+    wait_for("a free connection slot", || cluster.connect(1).ok());
 }

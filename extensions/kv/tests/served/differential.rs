@@ -1,4 +1,4 @@
-//! The listed commands against Debian's redis-server and against kv: the same bytes in, the same bytes out.
+//! Differential tests: kv and Debian's redis-server get the same bytes, and must reply with the same bytes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,87 +10,87 @@ use redis_protocol::resp2::decode::decode;
 use tempfile::TempDir;
 use testkit::Random;
 
-use crate::processes::{Cluster, MEMBERS, PATIENCE, wait_for};
+use crate::processes::{Cluster, MEMBERS, TIMEOUT, wait_for};
 use tests::ports::free_ports;
 use tests::process::Process;
 
-/// A server of the original, if it is installed. Ends with the test.
-pub(crate) struct Original {
+/// A `redis-server` process, which is killed on drop.
+pub(crate) struct RedisServer {
     _process: Process,
     pub(crate) port: u16,
     _folder: TempDir,
 }
 
-impl Original {
+impl RedisServer {
     pub(crate) fn start() -> Option<Self> {
         Self::start_with(&[])
     }
 
     fn start_with(options: &[&str]) -> Option<Self> {
         let [port] = free_ports();
-        let folder = TempDir::new().expect("a folder for the test");
+        let directory = TempDir::new().expect("a temporary directory");
         let started = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
             .args(["--proto-max-bulk-len", "1mb", "--databases", "1"])
             .args(options)
-            .current_dir(folder.path())
+            .current_dir(directory.path())
             .stdout(Stdio::null())
             .spawn();
         let Ok(process) = started else {
             println!("skipped: no redis-server is installed to compare with");
             return None;
         };
-        let original = Self { _process: Process(process), port, _folder: folder };
+        let redis_server = Self { _process: Process(process), port, _folder: directory };
         wait_for("redis-server", || TcpStream::connect(("127.0.0.1", port)).ok());
-        Some(original)
+        Some(redis_server)
     }
 }
 
-/// A connection that hands over bytes and takes bytes.
-pub(crate) struct Wire(TcpStream);
+/// A connection that sends and receives raw bytes. Replies are returned with ASCII escapes.
+pub(crate) struct RawConnection(TcpStream);
 
-impl Wire {
+impl RawConnection {
     pub(crate) fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
         stream.set_nodelay(true).expect("no delay");
         Self(stream)
     }
 
-    /// Sends these bytes and one more command behind them, whose answer shows where theirs end.
+    /// Sends any number of commands, and returns their replies. A trailing ECHO marks the end of the replies.
     pub(crate) fn exchange(&mut self, bytes: &[u8]) -> String {
         const LAST: &[u8] = b"$13\r\nthat was all.\r\n";
         let bytes = [bytes, &encode(&["ECHO", "that was all."])].concat();
-        let answer = self.answer(&bytes, |answer| answer.ends_with(LAST));
-        answer[..answer.len() - LAST.len()].escape_ascii().to_string()
+        let reply = self.send_until(&bytes, |reply| reply.ends_with(LAST));
+        reply[..reply.len() - LAST.len()].escape_ascii().to_string()
     }
 
-    /// Sends one command and returns its one answer, in the second version of the protocol.
-    pub(crate) fn ask(&mut self, bytes: &[u8]) -> String {
-        let is_whole = |answer: &[u8]| {
-            decode(answer).expect("it is an answer").is_some_and(|(_, end)| end >= answer.len())
+    /// Sends a single command, and returns its RESP2 reply.
+    pub(crate) fn query(&mut self, bytes: &[u8]) -> String {
+        let is_whole = |reply: &[u8]| {
+            decode(reply).expect("the reply is valid RESP2").is_some_and(|(_, end)| end >= reply.len())
         };
-        self.answer(bytes, is_whole).escape_ascii().to_string()
+        self.send_until(bytes, is_whole).escape_ascii().to_string()
     }
 
-    fn answer(&mut self, bytes: &[u8], is_whole: impl Fn(&[u8]) -> bool) -> Vec<u8> {
-        self.0.write_all(bytes).expect("it takes bytes");
-        let (mut answer, mut chunk) = (Vec::new(), [0; 4096]);
-        while !is_whole(&answer) {
-            let count = self.0.read(&mut chunk).expect("it answers in time");
-            assert!(count > 0, "closed after {}", answer.escape_ascii());
-            answer.extend(&chunk[..count]);
+    fn send_until(&mut self, bytes: &[u8], is_whole: impl Fn(&[u8]) -> bool) -> Vec<u8> {
+        self.0.write_all(bytes).expect("the server accepts the bytes");
+        let (mut reply, mut chunk) = (Vec::new(), [0; 4096]);
+        while !is_whole(&reply) {
+            let count = self.0.read(&mut chunk).expect("the server replies in time");
+            assert!(count > 0, "closed after {}", reply.escape_ascii());
+            reply.extend(&chunk[..count]);
         }
-        answer
+        reply
     }
 
-    /// Sends these bytes and returns all that is answered until the server closes the connection.
-    fn last_words(mut self, bytes: &[u8]) -> String {
-        self.0.write_all(bytes).expect("it takes bytes");
-        let mut answer = Vec::new();
-        let closed = self.0.read_to_end(&mut answer);
-        closed.unwrap_or_else(|error| panic!("{} and then {error}", answer.escape_ascii()));
-        answer.escape_ascii().to_string()
+    /// Sends `bytes`, and returns all replies until the server closes the connection.
+    fn send_until_closed(mut self, bytes: &[u8]) -> String {
+        self.0.write_all(bytes).expect("the server accepts the bytes");
+        let mut reply = Vec::new();
+        let closed = self.0.read_to_end(&mut reply);
+        closed.unwrap_or_else(|error| panic!("{} and then {error}", reply.escape_ascii()));
+        reply.escape_ascii().to_string()
     }
 }
 
@@ -102,22 +102,22 @@ pub(crate) fn encode(words: &[&str]) -> Vec<u8> {
     bytes
 }
 
-/// The words of a line; `''` is the empty word.
+/// Splits a line at spaces. `''` stands for the empty word.
 pub(crate) fn words(line: &str) -> Vec<&str> {
     line.split(' ').map(|word| if word == "''" { "" } else { word }).collect()
 }
 
-/// Commands in order; a digit alone means: wait so many tenths of a second.
+/// The commands to send. A line with only a number is a sleep, in tenths of a second.
 const LINES: &str = include_str!("commands.txt");
 
 #[test]
-fn every_command_is_answered_as_redis_answers_it() {
-    let Some(original) = Original::start() else { return };
+fn listed_commands_reply_as_in_redis() {
+    let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
-    let mut redis = Wire::connect(original.port);
-    let mut members = MEMBERS.map(|id| Wire::connect(cluster.client_port(id)));
+    let mut redis = RawConnection::connect(redis_server.port);
+    let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.client_port(id)));
     let mut section_start = Instant::now();
-    for (turn, line) in LINES.lines().filter(|line| !line.is_empty()).enumerate() {
+    for (number, line) in LINES.lines().filter(|line| !line.is_empty()).enumerate() {
         if line.starts_with('#') {
             section_start = Instant::now();
             continue;
@@ -127,8 +127,8 @@ fn every_command_is_answered_as_redis_answers_it() {
             continue;
         }
         let bytes = encode(&words(line));
-        // Each command goes through another member: it must make no difference.
-        let ours = members[turn % MEMBERS.len()].exchange(&bytes);
+        // Rotates through the members, which must all reply alike.
+        let ours = members[number % MEMBERS.len()].exchange(&bytes);
         let theirs = redis.exchange(&bytes);
         if let Some((ours, theirs)) = seconds_left(line, &ours).zip(seconds_left(line, &theirs)) {
             // A TTL is set in the section that reads it. The servers count from different moments of that section.
@@ -146,37 +146,37 @@ fn seconds_left(line: &str, response: &str) -> Option<u64> {
     response.strip_prefix(':')?.strip_suffix("\\r\\n")?.parse().ok()
 }
 
-/// KEYS has no order in Redis.
-fn comparable(line: &str, answer: String) -> String {
+/// Sorts the reply to KEYS, whose order is unspecified in Redis. Returns other replies unchanged.
+fn comparable(line: &str, reply: String) -> String {
     if !line.to_ascii_lowercase().starts_with("keys ") {
-        return answer;
+        return reply;
     }
-    let mut parts: Vec<&str> = answer.split("\\r\\n").collect();
+    let mut parts: Vec<&str> = reply.split("\\r\\n").collect();
     parts.sort_unstable();
     parts.join(" ")
 }
 
 #[test]
-fn pipelines_of_random_commands_are_answered_as_redis_answers_them() {
-    let Some(original) = Original::start() else { return };
+fn random_pipelines_reply_as_in_redis() {
+    let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
-    let mut redis = Wire::connect(original.port);
-    let mut members = MEMBERS.map(|id| Wire::connect(cluster.client_port(id)));
+    let mut redis = RawConnection::connect(redis_server.port);
+    let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.client_port(id)));
     let mut random = Random::new(7);
     for round in 0..60 {
         let lines: Vec<String> = (0..=random.below(200)).map(|_| command(&mut random)).collect();
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encode(&words(line))).collect();
         let ours = members[round % MEMBERS.len()].exchange(&bytes);
-        assert_eq!(at_once(&ours), at_once(&redis.exchange(&bytes)), "round {round}: {lines:?}");
+        assert_eq!(round_ttls(&ours), round_ttls(&redis.exchange(&bytes)), "round {round}: {lines:?}");
     }
 }
 
-/// On a busy machine a moment may pass between a TTL of 1000 s and the question how much of it is left.
-fn at_once(answers: &str) -> String {
-    answers.replace(":999\\r\\n", ":1000\\r\\n").replace(":998\\r\\n", ":1000\\r\\n")
+/// Rounds TTLs of 998 and 999 s up to 1,000 s. On a busy machine, time may pass between setting and reading a TTL.
+fn round_ttls(replies: &str) -> String {
+    replies.replace(":999\\r\\n", ":1000\\r\\n").replace(":998\\r\\n", ":1000\\r\\n")
 }
 
-/// A random command.
+/// Returns a random command.
 fn command(random: &mut Random) -> String {
     const FORMS: [&str; 40] = [
         "GET k",
@@ -220,18 +220,20 @@ fn command(random: &mut Random) -> String {
         "EXPIRETIME none",
         "GETX k",
     ];
-    let form = random.pick(&FORMS).expect("there are some");
+    let form = random.pick(&FORMS).expect("the list is not empty");
     let fill = |word| match word {
-        "k" => *random.pick(&["a", "b", "c", "d"]).expect("there are some"),
-        "v" => *random.pick(&["1", "-7", "text", "''", "9223372036854775807"]).expect("there are some"),
+        "k" => *random.pick(&["a", "b", "c", "d"]).expect("the list is not empty"),
+        "v" => {
+            *random.pick(&["1", "-7", "text", "''", "9223372036854775807"]).expect("the list is not empty")
+        }
         word => word,
     };
     form.split(' ').map(fill).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn what_is_not_the_protocol_ends_the_connection_as_in_redis() {
-    let Some(original) = Original::start() else { return };
+fn protocol_errors_close_connection_as_in_redis() {
+    let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
     let table: [&[u8]; 10] = [
         b"*x\r\n",
@@ -246,20 +248,20 @@ fn what_is_not_the_protocol_ends_the_connection_as_in_redis() {
         b"echo \"a b\"\r\n\r\n*0\r\nquit\r\n",
     ];
     for bytes in table {
-        let ours = Wire::connect(cluster.client_port(2)).last_words(bytes);
-        let redis = Wire::connect(original.port).last_words(bytes);
+        let ours = RawConnection::connect(cluster.client_port(2)).send_until_closed(bytes);
+        let redis = RawConnection::connect(redis_server.port).send_until_closed(bytes);
         assert_eq!(ours, redis, "{}", bytes.escape_ascii());
     }
 }
 
 #[test]
-fn a_password_is_asked_for_as_in_redis() {
+fn authentication_replies_as_in_redis() {
     const OPTIONS: [&str; 2] = ["--requirepass", "open sesame"];
-    let Some(original) = Original::start_with(&OPTIONS) else { return };
-    let mut cluster = Cluster::assembled(&OPTIONS);
-    cluster.start_member(1); // what is asked here takes no others
-    let ports = [cluster.client_port(1), original.port];
-    let [mut ours, mut redis] = ports.map(Wire::connect);
+    let Some(redis_server) = RedisServer::start_with(&OPTIONS) else { return };
+    let mut cluster = Cluster::unstarted(&OPTIONS);
+    cluster.start_member(1); // the commands of this test need no quorum
+    let ports = [cluster.client_port(1), redis_server.port];
+    let [mut ours, mut redis] = ports.map(RawConnection::connect);
     for words in [
         &["GET", "a"][..],
         &["GET"],
@@ -268,7 +270,7 @@ fn a_password_is_asked_for_as_in_redis() {
         &["MULTI"],
         &["CLIENT", "ID"],
         &["INFO"],
-        &["ADMIN"], // which Redis does not know
+        &["ADMIN"], // unknown to Redis
         &["HELLO"],
         &["HELLO", "3"],
         &["HELLO", "9"],
@@ -289,16 +291,16 @@ fn a_password_is_asked_for_as_in_redis() {
         &["AUTH", "default", "open sesame"],
     ] {
         let bytes = encode(words);
-        let (ours, redis) = (ours.ask(&bytes), redis.ask(&bytes));
+        let (ours, redis) = (ours.query(&bytes), redis.query(&bytes));
         match words[0] {
             "ADMIN" => assert_eq!(ours, "-NOAUTH Authentication required.\\r\\n"),
             _ => assert_eq!(ours, redis, "{words:?}"),
         }
     }
     for port in ports {
-        let greeting =
-            Wire::connect(port).exchange(&encode(&["HELLO", "3", "AUTH", "default", "open sesame"]));
-        assert!(greeting.starts_with("%7\\r\\n"), "{greeting}");
+        let hello_reply =
+            RawConnection::connect(port).exchange(&encode(&["HELLO", "3", "AUTH", "default", "open sesame"]));
+        assert!(hello_reply.starts_with("%7\\r\\n"), "{hello_reply}");
     }
     let long = "x".repeat(16 << 10);
     for bytes in [
@@ -306,21 +308,22 @@ fn a_password_is_asked_for_as_in_redis() {
         b"*2\r\n$4\r\nECHO\r\n$16385\r\n",
         &[encode(&["ECHO", &long]), encode(&["ECHO", &(long.clone() + "x")])].concat(),
     ] {
-        let [ours, redis] = ports.map(|port| Wire::connect(port).last_words(bytes));
+        let [ours, redis] = ports.map(|port| RawConnection::connect(port).send_until_closed(bytes));
         assert_eq!(ours, redis, "{}", bytes.escape_ascii());
     }
     let authenticated =
         [encode(&["AUTH", "open sesame"]), encode(&["ECHO", &long.repeat(2)]), encode(&["QUIT"])];
-    let [ours, redis] = ports.map(|port| Wire::connect(port).last_words(&authenticated.concat()));
+    let [ours, redis] =
+        ports.map(|port| RawConnection::connect(port).send_until_closed(&authenticated.concat()));
     assert_eq!(ours, redis);
 }
 
 #[test]
-fn the_third_version_of_the_protocol_is_spoken_as_redis_speaks_it() {
-    let Some(original) = Original::start() else { return };
+fn resp3_replies_as_in_redis() {
+    let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
-    let mut redis = Wire::connect(original.port);
-    let mut ours = Wire::connect(cluster.client_port(3));
+    let mut redis = RawConnection::connect(redis_server.port);
+    let mut ours = RawConnection::connect(cluster.client_port(3));
     for line in ["HELLO 4", "HELLO x", "HELLO 3 SETNAME a SETNAME", "HELLO 3 SETNAME a", "CLIENT GETNAME"] {
         let bytes = encode(&words(line));
         let (ours, redis) = (ours.exchange(&bytes), redis.exchange(&bytes));
@@ -332,8 +335,8 @@ fn the_third_version_of_the_protocol_is_spoken_as_redis_speaks_it() {
         }
     }
     let bytes = encode(&words("COMMAND INFO get"));
-    for answer in [ours.exchange(&bytes), redis.exchange(&bytes)] {
-        assert!(answer.starts_with("*1\\r\\n*10\\r\\n$3\\r\\nget\\r\\n:2\\r\\n~"), "{answer}");
+    for reply in [ours.exchange(&bytes), redis.exchange(&bytes)] {
+        assert!(reply.starts_with("*1\\r\\n*10\\r\\n$3\\r\\nget\\r\\n:2\\r\\n~"), "{reply}");
     }
     for line in ["GET none", "MSET a 1", "MGET a none", "SET b 2 GET", "CONFIG GET databases", "INCR a"] {
         let bytes = encode(&words(line));

@@ -1,5 +1,4 @@
-//! `kv client`: commands in a session, from a process of its own, through everything that happens to the members. For a
-//! minute; or for as long as `QUORATE_CLIENT_SECONDS` says:
+//! `kv client`, as a separate process, while members fail. The fault test runs for 60 seconds, or for `QUORATE_CLIENT_SECONDS`:
 //!
 //! `QUORATE_CLIENT_SECONDS=600 cargo test --release -p quorate-kv --test served counters_count -- --nocapture`
 
@@ -11,143 +10,144 @@ use std::time::{Duration, Instant};
 
 use testkit::Random;
 
-use crate::processes::{Cluster, MEMBERS, answer_of, assert_refused, wait_for};
+use crate::processes::{Cluster, MEMBERS, assert_refused, output_of, wait_for};
 use tests::engines::Needs;
 use tests::selected;
 
 pub(crate) const SESSIONS: [&str; 2] = ["--client-listen", "{sessions}"];
-/// Clients that count at the same time, each on a counter of its own.
+/// Number of concurrent clients. Each client has its own counter.
 const CLIENTS: usize = 3;
-/// Between two faults each client is answered at least so many commands.
+/// Minimum number of commands that each client completes between 2 faults.
 const COMMANDS_BETWEEN: u64 = 10;
 
-/// What a client that carries out one command says, or what is wrong.
+/// Runs `kv client` with a single command. Returns its output or its error.
 pub(crate) fn client(cluster: &Cluster, words: &[&str]) -> Result<String, String> {
-    answer_of(cluster.session_client().args(words))
+    output_of(cluster.session_client().args(words))
 }
 
-/// Increments a counter until the test stops it, line by line, and checks that each increment counts once. Returns how many.
-fn increment(mut client: Command, counter: &str, stop: &AtomicBool, answered: &AtomicU64) -> u64 {
+/// Increments `counter` through the client's standard input until `stop` is set, and asserts that each increment is applied exactly once.
+/// Returns the number of increments.
+fn increment(mut client: Command, counter: &str, stop: &AtomicBool, acknowledged: &AtomicU64) -> u64 {
     client.args(["--deadline", "120"]);
     let mut process = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kv starts");
     let mut commands = process.stdin.take().expect("its input is piped");
-    let mut answers = BufReader::new(process.stdout.take().expect("its output is piped"));
-    let mut told = 0;
+    let mut replies = BufReader::new(process.stdout.take().expect("its output is piped"));
+    let mut increments = 0;
     while !stop.load(Ordering::Relaxed) {
-        writeln!(commands, "INCR {counter}").expect("it takes a command");
-        let mut answer = String::new();
-        answers.read_line(&mut answer).expect("it answers");
-        told += 1;
-        assert_eq!(answer.trim_end(), told.to_string(), "an increment was lost, or made twice");
-        answered.store(told, Ordering::Relaxed);
+        writeln!(commands, "INCR {counter}").expect("the client accepts a command");
+        let mut reply = String::new();
+        replies.read_line(&mut reply).expect("a response arrives");
+        increments += 1;
+        assert_eq!(reply.trim_end(), increments.to_string(), "an increment was lost, or made twice");
+        acknowledged.store(increments, Ordering::Relaxed);
     }
     drop(commands);
-    assert!(process.wait().expect("it ends").success());
-    told
+    assert!(process.wait().expect("the process exits").success());
+    increments
 }
 
-/// What happens to members while clients count.
+/// A fault that the test injects into a member.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Kill,
-    /// It is cut off from the other members, but not from its clients.
-    CutOff,
-    /// It is paused for a while, and continues as if no time had passed.
+    /// A partition from the other members, but not from clients.
+    Partition,
+    /// SIGSTOP, and SIGCONT later.
     Pause,
-    /// Another leads.
-    HandOver,
+    /// A leadership transfer.
+    TransferLeadership,
 }
 
-const FAULTS: [Fault; 4] = [Fault::Kill, Fault::CutOff, Fault::Pause, Fault::HandOver];
+const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Partition, Fault::Pause, Fault::TransferLeadership];
 
-fn strike(cluster: &mut Cluster, fault: Fault, dice: &mut Random) {
+fn inject(cluster: &mut Cluster, fault: Fault, random: &mut Random) {
     let leader = cluster.leader();
-    let victim = if dice.below(2) == 0 { leader } else { 1 + dice.below(3) };
-    let time = Duration::from_millis(100 + dice.below(4000));
+    let victim = if random.below(2) == 0 { leader } else { 1 + random.below(3) };
+    let time = Duration::from_millis(100 + random.below(4000));
     match fault {
         Fault::Kill => {
             cluster.kill(victim);
             sleep(time);
             cluster.start_member(victim);
         }
-        Fault::CutOff => cluster.cut_off(victim, time),
+        Fault::Partition => cluster.partition(victim, time),
         Fault::Pause => {
             cluster.signal(victim, "-STOP");
             sleep(time);
             cluster.signal(victim, "-CONT");
         }
-        // One that was away may have to catch up first.
-        Fault::HandOver => {
-            wait_for("another to lead", || cluster.admin(victim, &["transfer"]).ok().map(drop));
+        // Retries, because a member that was down may have to catch up first.
+        Fault::TransferLeadership => {
+            wait_for("a leadership transfer", || cluster.admin(victim, &["transfer"]).ok().map(drop));
         }
     }
 }
 
 #[test]
-fn counters_count_exactly_once_through_kills_partitions_and_changes_of_leadership() {
+fn counters_count_exactly_once_under_faults() {
     let seconds = std::env::var("QUORATE_CLIENT_SECONDS").map_or(60, |text| text.parse().expect("a number"));
     let seed = u64::from(std::process::id());
-    let mut dice = Random::new(seed);
-    let hand_overs = "exactly_once::counters_count_exactly_once_through_kills_partitions_and_changes_of_leadership, hand-overs";
-    let hands_over = selected::can_take(hand_overs, Needs::LeadershipTransfer);
-    let faults = &FAULTS[..if hands_over { 4 } else { 3 }];
-    let mut cluster = Cluster::start_wired(&SESSIONS);
-    let (stop, answered) = (AtomicBool::new(false), [const { AtomicU64::new(0) }; CLIENTS]);
-    let (end, mut struck) = (Instant::now() + Duration::from_secs(seconds), 0);
-    let told: Vec<u64> = scope(|threads| {
+    let mut random = Random::new(seed);
+    let transfers = "exactly_once::counters_count_exactly_once_under_faults, leadership transfers";
+    let can_transfer = selected::can_take(transfers, Needs::LeadershipTransfer);
+    let faults = &FAULTS[..if can_transfer { 4 } else { 3 }];
+    let mut cluster = Cluster::start_with_proxies(&SESSIONS);
+    let (stop, acknowledged) = (AtomicBool::new(false), [const { AtomicU64::new(0) }; CLIENTS]);
+    let (end, mut injected) = (Instant::now() + Duration::from_secs(seconds), 0);
+    let increments: Vec<u64> = scope(|threads| {
         let count = |id: usize| {
-            let (client, stop, answered) = (cluster.session_client(), &stop, &answered[id]);
-            threads.spawn(move || increment(client, &format!("counter-{id}"), stop, answered))
+            let (client, stop, acknowledged) = (cluster.session_client(), &stop, &acknowledged[id]);
+            threads.spawn(move || increment(client, &format!("counter-{id}"), stop, acknowledged))
         };
         let clients: Vec<_> = (0..CLIENTS).map(count).collect();
-        let all_go_on = || {
-            let before = answered.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let wait_for_all_clients = || {
+            let before = acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
             wait_for("every client to be answered", || {
-                let goes_on =
-                    |id: usize| answered[id].load(Ordering::Relaxed) >= before[id] + COMMANDS_BETWEEN;
+                let has_progressed =
+                    |id: usize| acknowledged[id].load(Ordering::Relaxed) >= before[id] + COMMANDS_BETWEEN;
                 let is_over = clients.iter().any(ScopedJoinHandle::is_finished);
-                (is_over || (0..CLIENTS).all(goes_on)).then_some(())
+                (is_over || (0..CLIENTS).all(has_progressed)).then_some(())
             });
         };
-        while Instant::now() < end || struck < faults.len() {
-            all_go_on();
-            // Each of them once, and then any.
+        while Instant::now() < end || injected < faults.len() {
+            wait_for_all_clients();
+            // Each fault once, and then random faults.
             let fault = faults
-                .get(struck)
+                .get(injected)
                 .copied()
-                .unwrap_or_else(|| faults[dice.below(faults.len() as u64) as usize]);
-            strike(&mut cluster, fault, &mut dice);
-            struck += 1;
+                .unwrap_or_else(|| faults[random.below(faults.len() as u64) as usize]);
+            inject(&mut cluster, fault, &mut random);
+            injected += 1;
         }
-        all_go_on();
+        wait_for_all_clients();
         stop.store(true, Ordering::Relaxed);
         clients.into_iter().map(|client| client.join().expect("every answer is the next number")).collect()
     });
-    println!("{told:?} increments through {struck} faults, seed {seed}");
-    for (id, told) in told.into_iter().enumerate() {
+    println!("{increments:?} increments through {injected} faults, seed {seed}");
+    for (id, increments) in increments.into_iter().enumerate() {
         let counter = format!("counter-{id}");
         for member in MEMBERS {
-            assert_eq!(cluster.ask::<u64>(member, &["GET", &counter]), Ok(told));
+            assert_eq!(cluster.query::<u64>(member, &["GET", &counter]), Ok(increments));
         }
-        assert_eq!(client(&cluster, &["GET", &counter]), Ok(told.to_string()));
+        assert_eq!(client(&cluster, &["GET", &counter]), Ok(increments.to_string()));
     }
 }
 
 #[test]
-fn a_client_says_what_is_answered_and_what_is_wrong() {
+fn client_single_command_prints_reply_or_error() {
     let cluster = Cluster::start_with(&SESSIONS);
-    let ask = |words: &[&str]| client(&cluster, words);
-    assert_eq!(ask(&["SET", "greeting", "hello there"]), Ok("OK".to_owned()));
-    assert_eq!(ask(&["GET", "greeting"]), Ok("hello there".to_owned()));
-    assert_eq!(ask(&["GET", "nothing"]), Ok("(nil)".to_owned()));
-    assert_eq!(ask(&["INCRBY", "n", "-3"]), Ok("-3".to_owned()));
-    assert_eq!(ask(&["MGET", "n", "nothing"]), Ok("-3\n(nil)".to_owned()));
-    // A key that may have ended is asked for through the log.
-    assert_eq!(ask(&["SET", "short", "v", "PX", "1"]), Ok("OK".to_owned()));
+    let query = |words: &[&str]| client(&cluster, words);
+    assert_eq!(query(&["SET", "greeting", "hello there"]), Ok("OK".to_owned()));
+    assert_eq!(query(&["GET", "greeting"]), Ok("hello there".to_owned()));
+    assert_eq!(query(&["GET", "nothing"]), Ok("(nil)".to_owned()));
+    assert_eq!(query(&["INCRBY", "n", "-3"]), Ok("-3".to_owned()));
+    assert_eq!(query(&["MGET", "n", "nothing"]), Ok("-3\n(nil)".to_owned()));
+    // A key that has expired only by the wall clock is read through the log.
+    assert_eq!(query(&["SET", "short", "v", "PX", "1"]), Ok("OK".to_owned()));
     sleep(Duration::from_millis(50));
-    assert_eq!(ask(&["GET", "short"]), Ok("(nil)".to_owned()));
+    assert_eq!(query(&["GET", "short"]), Ok("(nil)".to_owned()));
 
-    let wrong = |words: &[&str]| ask(words).expect_err("it is wrong");
+    let wrong = |words: &[&str]| query(words).expect_err("the input is rejected");
     assert!(wrong(&["INCR", "greeting"]).contains("ERR value is not an integer"));
     assert!(wrong(&["DANCE"]).contains("unknown command 'DANCE'"));
     assert!(wrong(&["ADMIN", "MEMBERS"]).contains("use redis-cli, or `kv admin`"));
@@ -158,7 +158,7 @@ fn a_client_says_what_is_answered_and_what_is_wrong() {
 }
 
 #[test]
-fn the_lines_of_a_client_are_carried_out_in_order_and_a_transaction_as_one() {
+fn client_stdin_executes_lines_and_transaction_in_order() {
     let cluster = Cluster::start_with(&SESSIONS);
     let mut process = cluster
         .session_client()
@@ -168,14 +168,14 @@ fn the_lines_of_a_client_are_carried_out_in_order_and_a_transaction_as_one() {
         .spawn()
         .expect("kv starts");
     let script = "SET k \"a b\"\n\nAPPEND k !\nGET k\nMULTI\nINCR n\nGET k\nEXEC\nWATCH k\nGET n\n";
-    process.stdin.take().expect("its input is piped").write_all(script.as_bytes()).expect("it reads");
-    let output = process.wait_with_output().expect("it ends");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let lines: Vec<&str> = said.lines().collect();
-    assert_eq!(lines[..6], ["OK", "4", "a b!", "OK", "QUEUED", "QUEUED"], "{said}");
-    assert_eq!(lines[6..8], ["1", "a b!"], "{said}");
-    assert!(lines[8].starts_with("(error) ERR WATCH belongs to a connection"), "{said}");
-    assert_eq!(lines[9..], ["1"], "{said}");
-    let summary = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && summary.contains("1 of 9 commands ended with an error"), "{summary}");
+    process.stdin.take().expect("its input is piped").write_all(script.as_bytes()).expect("the I/O succeeds");
+    let exit = process.wait_with_output().expect("the process exits");
+    let output = String::from_utf8_lossy(&exit.stdout).into_owned();
+    let lines: Vec<&str> = output.lines().collect();
+    assert_eq!(lines[..6], ["OK", "4", "a b!", "OK", "QUEUED", "QUEUED"], "{output}");
+    assert_eq!(lines[6..8], ["1", "a b!"], "{output}");
+    assert!(lines[8].starts_with("(error) ERR WATCH belongs to a connection"), "{output}");
+    assert_eq!(lines[9..], ["1"], "{output}");
+    let summary = String::from_utf8_lossy(&exit.stderr).into_owned();
+    assert!(!exit.status.success() && summary.contains("1 of 9 commands ended with an error"), "{summary}");
 }

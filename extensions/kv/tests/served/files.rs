@@ -4,12 +4,12 @@ use std::fs;
 
 use tempfile::TempDir;
 
-/// A folder that goes with the test.
+/// A temporary directory, which is deleted on drop.
 pub(crate) struct Files(TempDir);
 
 impl Files {
     pub(crate) fn new() -> Self {
-        Self(TempDir::new().expect("a folder for the test"))
+        Self(TempDir::new().expect("a temporary directory"))
     }
 
     pub(crate) fn path(&self, name: &str) -> String {
@@ -22,8 +22,7 @@ impl Files {
         self.path(name)
     }
 
-    /// Writes a new authority, and its certificates for the members 1 to 3 and for this machine: each with its key, and once more
-    /// as expired.
+    /// Writes a new CA, and certificates with keys for members 1 to 3 and for 127.0.0.1. Each certificate also has an expired variant.
     #[cfg(feature = "tls")]
     pub(crate) fn with_new_certificates(self) -> Self {
         let authority = tests::authority::Authority::default();

@@ -1,4 +1,4 @@
-//! Clients that write and read a few keys that all of them share, and whether one order explains what they saw.
+//! [`Load`]: clients that read and write a few shared keys, and a linearizability check of their history.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -13,21 +13,21 @@ use crate::processes::{command, wait_for};
 
 const KEYS: u64 = 8;
 
-/// The load, and what it saw.
+/// The state and the recorded history of the clients.
 pub(crate) struct Load {
     since: Instant,
     stop: AtomicBool,
-    /// The members that clients may use.
+    /// The Redis ports that the clients may use.
     ports: Mutex<Vec<u16>>,
-    /// Each value is written once.
+    /// The next value to write. Every write has a unique value.
     values: AtomicU64,
     calls: Mutex<HashMap<u64, Vec<Call>>>,
-    /// When writes were answered.
-    answered: Mutex<Vec<u64>>,
+    /// The time of each acknowledged write, in nanoseconds after `since`.
+    acknowledged: Mutex<Vec<u64>>,
 }
 
 impl Load {
-    /// A load on the members that serve at these ports.
+    /// Returns a load for the members with these Redis ports.
     pub(crate) fn on(ports: Vec<u16>) -> Self {
         Self {
             since: Instant::now(),
@@ -35,7 +35,7 @@ impl Load {
             ports: Mutex::new(ports),
             values: AtomicU64::new(1),
             calls: Mutex::default(),
-            answered: Mutex::default(),
+            acknowledged: Mutex::default(),
         }
     }
 
@@ -43,11 +43,11 @@ impl Load {
         self.since.elapsed().as_nanos() as u64
     }
 
-    pub(crate) fn ask_also(&self, port: u16) {
+    pub(crate) fn add_port(&self, port: u16) {
         self.ports.lock().unwrap().push(port);
     }
 
-    pub(crate) fn ask_no_longer(&self, gone: u16) {
+    pub(crate) fn remove_port(&self, gone: u16) {
         self.ports.lock().unwrap().retain(|port| *port != gone);
     }
 
@@ -55,36 +55,36 @@ impl Load {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// How many writes were answered.
-    pub(crate) fn answered(&self) -> usize {
-        self.answered.lock().unwrap().len()
+    /// Returns the number of acknowledged writes.
+    pub(crate) fn acknowledged(&self) -> usize {
+        self.acknowledged.lock().unwrap().len()
     }
 
-    /// Waits until many more writes were answered.
-    pub(crate) fn goes_on(&self) {
-        let before = self.answered();
-        wait_for("writes to continue", || (self.answered() > before + 200).then_some(()));
+    /// Waits until more than 200 further writes have been acknowledged.
+    pub(crate) fn wait_for_progress(&self) {
+        let before = self.acknowledged();
+        wait_for("writes to continue", || (self.acknowledged() > before + 200).then_some(()));
     }
 
-    /// One client: writes and reads, on whichever member answers, until the test stops it.
+    /// Runs a client until [`stop`](Self::stop) is called. The client reconnects to another member after an error.
     pub(crate) fn run(&self, client: u64) {
         let mut connection: Option<Connection> = None;
-        for turn in client.. {
+        for number in client.. {
             if self.stop.load(Ordering::Relaxed) {
                 return;
             }
             let Some(open) = connection.as_mut() else {
                 let port = {
                     let ports = self.ports.lock().unwrap();
-                    ports[turn as usize % ports.len()]
+                    ports[number as usize % ports.len()]
                 };
                 connection = connect(port);
                 sleep(Duration::from_millis(2));
                 continue;
             };
-            let (key, begun) = (turn % KEYS, self.now());
+            let (key, begun) = (number % KEYS, self.now());
             let name = format!("key-{key}");
-            let call = if turn % 3 == 0 {
+            let call = if number % 3 == 0 {
                 let saw = command(&["GET", &name]).query::<Option<u64>>(open);
                 if saw.is_err() {
                     connection = None;
@@ -93,26 +93,26 @@ impl Load {
             } else {
                 let value = self.values.fetch_add(1, Ordering::Relaxed);
                 let written = command(&["SET", &name, &value.to_string()]).query::<String>(open).is_ok();
-                let answered = written.then(|| self.now());
-                match answered {
-                    Some(at) => self.answered.lock().unwrap().push(at),
+                let acknowledged = written.then(|| self.now());
+                match acknowledged {
+                    Some(at) => self.acknowledged.lock().unwrap().push(at),
                     None => connection = None,
                 }
-                Some(Call::write(begun, answered, value))
+                Some(Call::write(begun, acknowledged, value))
             };
             self.calls.lock().unwrap().entry(key).or_default().extend(call);
         }
     }
 
-    /// The longest time in which no write was answered.
+    /// Returns the longest interval between 2 acknowledged writes.
     pub(crate) fn longest_pause(&self) -> Duration {
-        let mut answered = self.answered.lock().unwrap().clone();
-        answered.sort_unstable();
-        let pause = answered.windows(2).map(|pair| pair[1] - pair[0]).max();
+        let mut acknowledged = self.acknowledged.lock().unwrap().clone();
+        acknowledged.sort_unstable();
+        let pause = acknowledged.windows(2).map(|pair| pair[1] - pair[0]).max();
         Duration::from_nanos(pause.unwrap_or_default())
     }
 
-    /// Checks that one order explains all calls, key by key. Returns how many calls there were.
+    /// Asserts that the history of each key is linearizable. Returns the number of calls.
     pub(crate) fn assert_linearizable(&self) -> usize {
         let calls = self.calls.lock().unwrap();
         for (key, calls) in calls.iter() {
@@ -122,7 +122,7 @@ impl Load {
     }
 }
 
-/// A connection to the member that serves there, if it answers at once.
+/// Connects to the Redis port `port`, with a timeout of 1 second.
 pub(crate) fn connect(port: u16) -> Option<Connection> {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).unwrap();
     let connection = client.get_connection_with_timeout(Duration::from_secs(1)).ok()?;

@@ -1,4 +1,4 @@
-//! Two of three disks are lost for good, and a cluster is bootstrapped from the third, with the commands of docs/recovery.md.
+//! 2 of 3 disks are lost permanently. The commands of docs/recovery.md bootstrap a new cluster from the third disk.
 
 use std::fs;
 use std::path::Path;
@@ -6,19 +6,19 @@ use std::path::Path;
 use tests::selected;
 
 use crate::processes::kv;
-use crate::processes::{Cluster, MEMBERS, answer_of};
+use crate::processes::{Cluster, MEMBERS, output_of};
 
-/// `kv unsafely-recover` on what is left of member 1.
+/// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
-    answer_of(kv().args(["unsafely-recover", "--id", "1", "--data"]).arg(data).args(words))
+    output_of(kv().args(["unsafely-recover", "--id", "1", "--data"]).arg(data).args(words))
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy_folder(&entry.path(), &to);
+            copy_directory(&entry.path(), &to);
         } else {
             fs::copy(entry.path(), to).unwrap();
         }
@@ -26,10 +26,10 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 #[test]
-fn what_is_left_of_two_lost_disks_serves_on_and_grows_back_to_three() {
+fn recovery_from_one_disk_serves_and_grows_to_three_members() {
     let mut cluster = Cluster::start();
     for number in 0..50 {
-        cluster.ask::<String>(1, &["SET", &format!("key-{number}"), &number.to_string()]).unwrap();
+        cluster.query::<String>(1, &["SET", &format!("key-{number}"), &number.to_string()]).unwrap();
     }
     cluster.assert_converged();
     let contents = cluster.contents(1);
@@ -43,7 +43,7 @@ fn what_is_left_of_two_lost_disks_serves_on_and_grows_back_to_three() {
     let shown = recover(&left, &[]).unwrap();
     assert!(shown.contains("is lost, and it is unknown") && shown.contains("Nothing was done."), "{shown}");
     let copy = left.with_file_name("copy-of-1");
-    copy_folder(&left, &copy);
+    copy_directory(&left, &copy);
     let of_copy = recover(&copy, &[]).unwrap();
     assert!(of_copy.contains("copy-of-1 is a copy") && of_copy.contains("Nothing was done."), "{of_copy}");
     let store = shown.trim_end().rsplit(' ').next().unwrap();
@@ -74,7 +74,7 @@ fn what_is_left_of_two_lost_disks_serves_on_and_grows_back_to_three() {
         }
         MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
     }
-    cluster.ask::<String>(3, &["SET", "after", "all"]).unwrap();
+    cluster.query::<String>(3, &["SET", "after", "all"]).unwrap();
     cluster.assert_converged();
     let now = cluster.contents(2);
     assert_eq!(now.len(), contents.len() + 1);

@@ -1,4 +1,4 @@
-//! `--engine`: what is named is what runs, whatever the default of the features is; and an option that an engine cannot have.
+//! `--engine` overrides the default engine of the features, and an engine rejects options that it does not support.
 
 use std::process::Command;
 
@@ -8,28 +8,28 @@ use tempfile::TempDir;
 use crate::processes::{first_line_of, kv};
 use tests::ports::free_ports;
 
-/// What starts a member of a cluster of one, on this engine.
-fn alone(engine: &str, folder: &TempDir) -> Command {
+/// Returns the command that starts a single-member cluster with `engine`.
+fn alone(engine: &str, directory: &TempDir) -> Command {
     let [client, peers] = free_ports().map(|port: u16| format!("127.0.0.1:{port}"));
     let mut command = kv();
     command.args(["node", "--engine", engine, "--id", "1", "--listen", &client, "--peer-listen", &peers]);
-    command.args(["--peer", &format!("1={peers}")]).arg("--data").arg(folder.path());
+    command.args(["--peer", &format!("1={peers}")]).arg("--data").arg(directory.path());
     command
 }
 
-fn it_runs<E: Engine>() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let (_process, said) = first_line_of(&mut alone(E::NAME.0, &folder));
-    assert!(said.contains(&format!("(engine {}, ", E::NAME)), "{said}");
+fn engine_option_selects_engine<E: Engine>() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let (_process, output) = first_line_of(&mut alone(E::NAME.0, &directory));
+    assert!(output.contains(&format!("(engine {}, ", E::NAME)), "{output}");
 }
 
-tests::on_every_engine!(tests::each: it_runs);
+tests::on_every_engine!(tests::each: engine_option_selects_engine);
 
 #[cfg(feature = "paxos")]
 #[test]
-fn a_lease_needs_a_leader() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let output = crate::processes::run_to_end(alone("paxos", &folder).args(["--lease-drift-ppm", "1000"]));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && said.contains("is for engines with a leader"), "{said}");
+fn lease_option_with_leaderless_engine_prevents_start() {
+    let directory = TempDir::new().expect("a temporary directory");
+    let exit = crate::processes::run_to_end(alone("paxos", &directory).args(["--lease-drift-ppm", "1000"]));
+    let output = String::from_utf8_lossy(&exit.stderr).into_owned();
+    assert!(!exit.status.success() && output.contains("is for engines with a leader"), "{output}");
 }

@@ -1,5 +1,5 @@
-//! Real partitions: each member in a network namespace of its own, with a cable that can be pulled. Needs root and the
-//! program `ip`; on a machine without them the test prints that and is skipped.
+//! Real network partitions: each member runs in its own network namespace, whose link can be taken down. Needs root and the program `ip`.
+//! Without them, the test prints the reason and is skipped.
 
 use std::process::{Command, Stdio};
 
@@ -12,19 +12,19 @@ use tests::engines::Needs;
 use tests::process::Process;
 use tests::selected;
 
-/// Namespaces, cables and a bridge between them. All of it goes away in the end.
+/// A network namespace for each member, connected to a bridge by a veth pair. Deleted on drop.
 struct Network {
     number: u32,
 }
 
-/// Runs `ip` with these words. Whether it went well.
+/// Runs `ip` with the arguments in `words`. Returns whether it succeeded.
 fn ip(words: &str) -> bool {
     let run = Command::new("ip").args(words.split(' ')).stderr(Stdio::null()).status();
     run.is_ok_and(|status| status.success())
 }
 
 impl Network {
-    /// `None`, with the reason printed, where the machine does not allow it.
+    /// Creates the network. Prints the reason and returns `None` if the machine does not allow it.
     fn build() -> Option<Self> {
         let network = Self { number: std::process::id() % 10_000 };
         let (number, at) = (network.number, network.subnet());
@@ -48,27 +48,27 @@ impl Network {
         Some(network)
     }
 
-    /// Addresses for tests of networks, by RFC 2544.
+    /// Returns a /24 prefix in the range that RFC 2544 reserves for network tests.
     fn subnet(&self) -> String {
         format!("198.18.{}", self.number % 250)
     }
 
-    fn plug(&self, id: u64) {
+    fn link_up(&self, id: u64) {
         assert!(ip(&format!("link set q{}e{id} up", self.number)));
     }
 
-    /// From now on nothing goes to that member and nothing comes from it, without any error.
-    fn pull(&self, id: u64) {
+    /// Takes a member's link down, which silently drops its traffic in both directions.
+    fn link_down(&self, id: u64) {
         assert!(ip(&format!("link set q{}e{id} down", self.number)));
     }
 
-    fn start(&self, id: u64, folder: &TempDir) -> Process {
+    fn start(&self, id: u64, directory: &TempDir) -> Process {
         let (program, at) = (kv(), self.subnet());
         let mut member = Command::new("ip");
         member.args(["netns", "exec", &format!("q{}n{id}", self.number)]).arg(program.get_program());
         member.args(["node", "--engine", selected::name().0, "--id", &id.to_string()]);
         member.args(["--listen", &format!("{at}.{id}:6379")]);
-        member.args(["--peer-listen", "0.0.0.0:7000", "--data"]).arg(folder.path().join(id.to_string()));
+        member.args(["--peer-listen", "0.0.0.0:7000", "--data"]).arg(directory.path().join(id.to_string()));
         for peer in MEMBERS {
             member.args(["--peer", &format!("{peer}={at}.{peer}:7000")]);
         }
@@ -79,21 +79,21 @@ impl Network {
         connect(&format!("{}.{id}:6379", self.subnet()))
     }
 
-    fn ask<A: redis::FromRedisValue>(&self, id: u64, words: &[&str]) -> RedisResult<A> {
+    fn query<A: redis::FromRedisValue>(&self, id: u64, words: &[&str]) -> RedisResult<A> {
         command(words).query(&mut self.connect(id)?)
     }
 
-    /// The member that leads, among these.
+    /// Waits for a leader among the members `among`, and returns its ID.
     fn leader(&self, among: &[u64]) -> u64 {
         let leads = |id: &u64| {
-            let info: RedisResult<String> = self.ask(*id, &["INFO", "replication"]);
+            let info: RedisResult<String> = self.query(*id, &["INFO", "replication"]);
             info.is_ok_and(|info| info.lines().any(|line| line == "quorate_role:leader"))
         };
         wait_for("a leader", || among.iter().copied().find(leads))
     }
 
     fn set(&self, id: u64, value: &str) {
-        wait_for("a write to be answered", || self.ask::<String>(id, &["SET", "k", value]).ok());
+        wait_for("a write to be answered", || self.query::<String>(id, &["SET", "k", value]).ok());
     }
 }
 
@@ -107,27 +107,27 @@ impl Drop for Network {
     }
 }
 
-/// The leader loses its cable, three times; the others elect another and continue, and it comes back as a follower.
+/// In each of 3 rounds, the leader's link goes down, the other members elect a new leader and write, and the old leader catches up.
 #[test]
-fn a_leader_whose_cable_is_pulled_gives_way_and_comes_back() {
-    let name = "partitions::a_leader_whose_cable_is_pulled_gives_way_and_comes_back";
+fn leader_partitioned_is_replaced_and_catches_up() {
+    let name = "partitions::leader_partitioned_is_replaced_and_catches_up";
     if !selected::can_take(name, Needs::Leader) {
         return;
     }
-    let folder = TempDir::new().expect("a folder for the test");
+    let directory = TempDir::new().expect("a temporary directory");
     let Some(network) = Network::build() else { return };
-    let _running = MEMBERS.map(|id| network.start(id, &folder));
+    let _running = MEMBERS.map(|id| network.start(id, &directory));
     wait_for("the members to serve", || network.connect(3).ok());
     for round in 0..3 {
         let leader = network.leader(&MEMBERS);
         network.set(leader, &format!("before {round}"));
-        network.pull(leader);
+        network.link_down(leader);
         let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != leader).collect();
         let next = network.leader(&others);
         network.set(next, &format!("meanwhile {round}"));
-        network.plug(leader);
+        network.link_up(leader);
         wait_for("the old leader to know what came meanwhile", || {
-            let value: RedisResult<String> = network.ask(leader, &["GET", "k"]);
+            let value: RedisResult<String> = network.query(leader, &["GET", "k"]);
             value.ok().filter(|value| *value == format!("meanwhile {round}"))
         });
     }

@@ -1,4 +1,4 @@
-//! Which password or secret admits a client, and what a member logs of refused clients.
+//! Authentication of clients with passwords and secrets, and the log lines about rejected clients.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,19 +7,21 @@ use std::process::Stdio;
 use quorate::{AdminClient, Secret};
 use redis::RedisResult;
 
-use crate::console::told;
+use crate::console::wait_for_log_line;
 use crate::differential::encode;
 use crate::files::Files;
-use crate::processes::{Cluster, answer_of, assert_refused, command, connect, last_output_of, wait_for};
+use crate::processes::{
+    Cluster, assert_refused, command, connect, kill_and_read_stderr, output_of, wait_for,
+};
 use tests::ports::free_ports;
 use tests::process::Process;
 
 #[test]
-fn each_password_and_each_secret_permits_what_it_is_for() {
-    let folder = Files::new();
-    let password = folder.write("password", "open sesame\n");
+fn passwords_and_secrets_grant_only_their_permissions() {
+    let directory = Files::new();
+    let password = directory.write("password", "open sesame\n");
     let [service, operator] =
-        ["service", "operator"].map(|name| folder.write(name, format!("secret of the {name}\n")));
+        ["service", "operator"].map(|name| directory.write(name, format!("secret of the {name}\n")));
     let cluster = Cluster::start_with(&[
         "--requirepass",
         "sesame",
@@ -37,23 +39,23 @@ fn each_password_and_each_secret_permits_what_it_is_for() {
         let address = format!("{user}127.0.0.1:{}", cluster.client_port(1));
         command(&["ADMIN", "MEMBERS"]).query(&mut connect(&address)?)
     };
-    let code = |user| members(user).expect_err("it must not").code().map(str::to_owned);
+    let code = |user| members(user).expect_err("the request is denied").code().map(str::to_owned);
     assert_eq!([code(""), code(":sesame@")], [Some("NOAUTH".to_owned()), Some("NOPERM".to_owned())]);
     assert!(members("admin:open%20sesame@").is_ok_and(|members| members.contains("node 3: voter")));
 
     let admin = |variable: &str, file: &[&str]| {
-        answer_of(cluster.admin_client(2).args(file).arg("members").env("REDISCLI_AUTH", variable))
+        output_of(cluster.admin_client(2).args(file).arg("members").env("REDISCLI_AUTH", variable))
     };
     for wrong in ["", "sesame"] {
-        let said = admin(wrong, &[]).expect_err("it must not");
-        assert!(said.contains("NOAUTH") && said.contains("--password-file"), "{said}");
+        let output = admin(wrong, &[]).expect_err("the request is denied");
+        assert!(output.contains("NOAUTH") && output.contains("--password-file"), "{output}");
     }
     for right in [admin("open sesame", &[]), admin("sesame", &["--password-file", &password])] {
         assert!(right.as_ref().is_ok_and(|members| members.contains("node 3: voter")), "{right:?}");
     }
 
     let get = |secret: &str| {
-        answer_of(
+        output_of(
             cluster
                 .session_client()
                 .args(["--deadline", "10", "GET", "k"])
@@ -63,7 +65,7 @@ fn each_password_and_each_secret_permits_what_it_is_for() {
     assert_eq!([get(&service), get(&operator)], ["v", "v"].map(|value| Ok(value.to_owned())));
     assert_refused(cluster.session_client().args(["--deadline", "1", "GET", "k"]), "secret");
     let snapshot = |secret: &str| {
-        let secret = Secret::from_file(secret).expect("it is one");
+        let secret = Secret::from_file(secret).expect("the secret is valid");
         let member = format!("127.0.0.1:{}", cluster.session_port(1));
         let admin = AdminClient::remote("kv", [member], Some(secret));
         tokio::runtime::Runtime::new().expect("a runtime").block_on(admin.take_snapshot())
@@ -72,19 +74,19 @@ fn each_password_and_each_secret_permits_what_it_is_for() {
 }
 
 #[test]
-fn a_member_says_at_its_start_which_ports_are_open() {
-    let cluster = Cluster::assembled(&[]);
-    let said = |options: &[&str]| {
+fn open_port_causes_warning_or_prevents_start() {
+    let cluster = Cluster::unstarted(&[]);
+    let output = |options: &[&str]| {
         let address = format!("0.0.0.0:{}", cluster.client_port(1));
         let mut member = cluster.command(1);
         member.args(["--listen", &address]).args(options).stdout(Stdio::null()).stderr(Stdio::piped());
         let member = Process::start(&mut member);
         wait_for("the member to serve", || TcpStream::connect(("127.0.0.1", cluster.client_port(1))).ok());
-        last_output_of(member)
+        kill_and_read_stderr(member)
     };
-    let open = said(&[]);
+    let open = output(&[]);
     assert_eq!(open.matches("can change all data: set --requirepass-file, or").count(), 1, "{open}");
-    let closed = said(&["--requirepass", "sesame"]);
+    let closed = output(&["--requirepass", "sesame"]);
     assert!(!closed.contains("can change all data"), "{closed}");
 
     let [port] = free_ports();
@@ -92,44 +94,48 @@ fn a_member_says_at_its_start_which_ports_are_open() {
     for (option, remedy) in [("--client-listen", "--client-secret-file"), ("--peer-listen", "--secret-file")]
     {
         let half_closed = ["--requirepass", "sesame", option, &open];
-        let refused = answer_of(cluster.command(1).args(half_closed)).expect_err("it does not start");
+        let refused = output_of(cluster.command(1).args(half_closed)).expect_err("the member fails to start");
         assert!(refused.contains(&format!("{open} would be open to anybody")), "{refused}");
         assert!(refused.contains(&format!("set {remedy}, too")), "{refused}");
     }
 }
 
 #[test]
-fn who_has_no_password_is_counted_and_logged() {
-    let cluster = Cluster::assembled(&["--requirepass", "sesame"]);
+fn failed_authentication_is_counted_and_logged() {
+    let cluster = Cluster::unstarted(&["--requirepass", "sesame"]);
     let address = format!("127.0.0.1:{}", cluster.client_port(1));
     let guess = || {
         for _ in 0..2 {
-            connect(&format!(":guess@{address}")).map(drop).expect_err("it is wrong");
+            connect(&format!(":guess@{address}")).map(drop).expect_err("the input is rejected");
         }
-        let info: String = cluster.ask(1, &["INFO", "stats"]).expect("INFO needs no leader");
+        let info: String = cluster.query(1, &["INFO", "stats"]).expect("INFO needs no leader");
         assert!(info.contains("acl_access_denied_auth:2\r\n"), "{info}");
     };
-    let line = told(&cluster, &mut cluster.command(1), "wrong user or password", guess);
+    let line = wait_for_log_line(&cluster, &mut cluster.command(1), "wrong user or password", guess);
     assert!(line.ends_with("such attempts since the start: 1"), "{line}");
 
     let flood = || {
-        let mut stream = TcpStream::connect(&address).expect("it serves");
+        let mut stream = TcpStream::connect(&address).expect("the member accepts connections");
         let requests = encode(&["PING"]).repeat(1000);
-        // Until it is disconnected.
+        // Ends when the server disconnects the client.
         while stream.write_all(&requests).is_ok() {}
     };
-    told(&cluster, &mut cluster.command(1), "ten seconds to agree on TLS and to give the password", flood);
+    wait_for_log_line(&cluster, &mut cluster.command(1), "authenticate within 10 s", flood);
 }
 
 #[test]
-fn silent_strangers_keep_no_client_out() {
-    let mut cluster = Cluster::assembled(&["--requirepass", "sesame", "--connections-max", "5"]);
-    cluster.start_member(1); // PING needs no others
+fn idle_unauthenticated_connections_are_evicted_for_clients() {
+    let mut cluster = Cluster::unstarted(&["--requirepass", "sesame", "--connections-max", "5"]);
+    cluster.start_member(1); // PING needs no quorum
     let address = format!("127.0.0.1:{}", cluster.client_port(1));
-    let silent = || [(); 5].map(|()| TcpStream::connect(&address).expect("it serves"));
+    let silent = || [(); 5].map(|()| TcpStream::connect(&address).expect("the member accepts connections"));
     let mut before = silent();
     let mut client = connect(&format!(":sesame@{address}")).expect("the oldest gives way");
-    assert_eq!(before[0].read(&mut [0]).expect("it is closed"), 0);
+    assert_eq!(before[0].read(&mut [0]).expect("the connection is closed"), 0);
     let _after = silent();
-    assert_eq!(command(&["PING"]).query(&mut client), Ok("PONG".to_owned()), "it is no stranger");
+    assert_eq!(
+        command(&["PING"]).query(&mut client),
+        Ok("PONG".to_owned()),
+        "an authenticated client is not evicted"
+    );
 }

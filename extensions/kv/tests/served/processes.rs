@@ -1,4 +1,4 @@
-//! A cluster of three `kv node` processes on this machine, and what can be done to it.
+//! [`Cluster`]: 3 `kv node` processes on this machine, and helpers that run kv.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader};
@@ -11,12 +11,12 @@ use quorate::{DefaultEngine, Engine};
 use redis::{Client, Connection, RedisResult};
 use tempfile::TempDir;
 
-use crate::wires::Wires;
+use crate::proxy::Proxies;
 use tests::ports::free_ports;
 use tests::process::Process;
 use tests::selected;
 
-/// The program under test.
+/// Returns a command for the binary under test.
 pub(crate) fn kv() -> Command {
     Command::new(env!("CARGO_BIN_EXE_quorate-kv"))
 }
@@ -27,79 +27,79 @@ pub(crate) fn engine_option() -> Vec<&'static str> {
     if name == DefaultEngine::NAME { Vec::new() } else { vec!["--engine", name.0] }
 }
 
-/// The ids of the members.
+/// The IDs of the initial members.
 pub(crate) const MEMBERS: [u64; 3] = [1, 2, 3];
 /// Twice the longest election timeout.
 pub(crate) const TWO_ELECTION_TIMEOUTS: Duration = Duration::from_secs(4);
-/// How long the machine may take over what is not measured. It may be busy with other things.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout of steps whose duration is not under test. Generous, because the machine may be busy.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Three members, each a process with a folder of its own.
+/// A cluster in which each member is a process with its own data directory.
 pub(crate) struct Cluster {
-    /// First, so that they end before their folders go.
+    /// The running members. Declared first, so that the processes are killed before their directories are deleted.
     members: HashMap<u64, Process>,
-    folder: TempDir,
-    /// Also of members that may yet be added.
+    directory: TempDir,
+    /// The Redis ports, including those of 3 members that may be added later.
     client_ports: [u16; 6],
     peer_ports: [u16; 6],
     session_ports: [u16; 6],
-    limits: Vec<String>,
-    /// What goes between members goes through these, if any of them is to be cut off.
-    wires: Option<Wires>,
+    options: Vec<String>,
+    /// The proxies between the members, in tests that partition a member.
+    proxies: Option<Proxies>,
 }
 
 impl Cluster {
-    /// Starts three members and waits for a leader.
+    /// Starts 3 members and waits for a leader.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// The same with further options for each, in which `{id}` is replaced by its number and `{sessions}` for where it may
-    /// take sessions.
-    pub(crate) fn start_with(limits: &[&str]) -> Self {
-        Self::assembled(limits).started()
+    /// Starts 3 members with additional `options`, and waits for a leader. In the options, `{id}` stands for the member's ID and
+    /// `{sessions}` for the address of its [`session_port`](Self::session_port).
+    pub(crate) fn start_with(options: &[&str]) -> Self {
+        Self::unstarted(options).started()
     }
 
-    /// The same, and any member can be cut off from the others.
-    pub(crate) fn start_wired(limits: &[&str]) -> Self {
-        let mut cluster = Self::assembled(limits);
-        cluster.wires = Some(Wires::new(|id| cluster.peer_port(id)));
+    /// Starts 3 members as [`start_with`](Self::start_with) does, connected through proxies so that a member can be partitioned.
+    pub(crate) fn start_with_proxies(options: &[&str]) -> Self {
+        let mut cluster = Self::unstarted(options);
+        cluster.proxies = Some(Proxies::new(|id| cluster.peer_port(id)));
         cluster.started()
     }
 
-    /// Three members, none of which is started yet.
-    pub(crate) fn assembled(limits: &[&str]) -> Self {
+    /// Returns a cluster whose members have not been started.
+    pub(crate) fn unstarted(options: &[&str]) -> Self {
         let [client_ports, peer_ports, session_ports] = [free_ports(), free_ports(), free_ports()];
         Self {
-            folder: TempDir::new().expect("a folder for the test"),
+            directory: TempDir::new().expect("a temporary directory"),
             client_ports,
             peer_ports,
             session_ports,
-            limits: limits.iter().map(|&limit| limit.to_owned()).collect(),
+            options: options.iter().map(|&option| option.to_owned()).collect(),
             members: HashMap::new(),
-            wires: None,
+            proxies: None,
         }
     }
 
-    /// Starts all three, and waits for a leader.
+    /// Starts all 3 members, and waits for a leader.
     pub(crate) fn started(mut self) -> Self {
         MEMBERS.into_iter().for_each(|id| self.start_member(id));
         self.leader();
-        // A member that is not bootstrapped before another is killed waits for it.
+        // A member that has not finished bootstrapping when another member is killed would wait for that member.
         for id in MEMBERS {
-            wait_for("each to serve reads", || self.ask::<Option<String>>(id, &["GET", "nothing"]).ok());
+            wait_for("each to serve reads", || self.query::<Option<String>>(id, &["GET", "nothing"]).ok());
         }
         println!("engine {}", selected::name());
         self
     }
 
-    /// Starts a member, anew or again, and waits until it serves.
+    /// Starts or restarts a member, and waits until it serves clients.
     pub(crate) fn start_member(&mut self, id: u64) {
         let command = self.command(id);
         self.start_as(id, command);
     }
 
-    /// Starts a member that waits to be added to a cluster of these.
+    /// Starts a member that waits to be added to the cluster of `members`.
     pub(crate) fn start_joining(&mut self, id: u64, members: &[u64]) {
         let command = self.command_as("join", id, members);
         self.start_as(id, command);
@@ -107,23 +107,23 @@ impl Cluster {
 
     fn start_as(&mut self, id: u64, mut command: Command) {
         let (process, line) = first_line_of(&mut command);
-        assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} said {line:?}");
+        assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} printed {line:?}");
         self.members.insert(id, process);
     }
 
-    /// Starts a process in the place of a member, with its errors piped, and waits until it serves.
+    /// Starts `command` in place of member `id`, with standard error piped, and waits until it serves clients.
     pub(crate) fn start_piped(&self, id: u64, command: &mut Command) -> Process {
         let process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::piped()));
         wait_for("the member to serve", || self.connect(id).ok());
         process
     }
 
-    /// Where a member takes sessions, or whatever `{sessions}` is used for.
+    /// Returns the port that `{sessions}` stands for. Most tests use it for `--client-listen`.
     pub(crate) fn session_port(&self, id: u64) -> u16 {
         self.session_ports[id as usize - 1]
     }
 
-    /// What would start a member.
+    /// Returns the command that starts member `id`.
     pub(crate) fn command(&self, id: u64) -> Command {
         self.command_as("node", id, &MEMBERS)
     }
@@ -135,64 +135,64 @@ impl Cluster {
         command.arg("--data").arg(self.data(id));
         command.args(["--listen", &at(self.client_port(id)), "--peer-listen", &at(self.peer_port(id))]);
         let peer = |peer: &u64| {
-            let port = self.wires.as_ref().map_or(self.peer_port(*peer), |wires| wires.port(id, *peer));
+            let port = self.proxies.as_ref().map_or(self.peer_port(*peer), |proxies| proxies.port(id, *peer));
             format!("{peer}={}", at(port))
         };
         let peers: Vec<String> = members.iter().map(peer).collect();
-        // A list and an option for each mean the same, and members that are configured in either way understand each other.
+        // Covers both equivalent forms of `--peer`: a list, and a repeated option.
         let peers = if id == 2 { vec![peers.join(",")] } else { peers };
         command.args(peers.iter().flat_map(|peer| ["--peer", peer]));
         let (own, sessions) = (id.to_string(), at(self.session_ports[id as usize - 1]));
         let option = |option: &String| option.replace("{id}", &own).replace("{sessions}", &sessions);
-        command.args(self.limits.iter().map(option));
+        command.args(self.options.iter().map(option));
         command
     }
 
-    /// Cuts a member off from all others for so long.
-    pub(crate) fn cut_off(&self, id: u64, time: Duration) {
-        self.wires.as_ref().expect("a cluster that was started wired").cut_off(id, time);
+    /// Partitions a member from all other members. Blocks for `time`.
+    pub(crate) fn partition(&self, id: u64, time: Duration) {
+        self.proxies.as_ref().expect("the cluster was started with proxies").partition(id, time);
     }
 
-    /// Sends a signal to a member, by the name that `kill` has for it.
+    /// Sends a signal to a member. `signal` is an argument of `kill`, such as `-STOP`.
     pub(crate) fn signal(&self, id: u64, signal: &str) {
         self.members[&id].signal(signal);
     }
 
-    /// The process of a running member.
-    pub(crate) fn process(&self, id: u64) -> u32 {
+    /// Returns the process ID of a running member.
+    pub(crate) fn pid(&self, id: u64) -> u32 {
         self.members[&id].0.id()
     }
 
-    /// The folder of a member.
+    /// Returns the data directory of a member.
     pub(crate) fn data(&self, id: u64) -> PathBuf {
-        self.folder.path().join(format!("node-{id}"))
+        self.directory.path().join(format!("node-{id}"))
     }
 
     pub(crate) fn client_port(&self, id: u64) -> u16 {
         self.client_ports[id as usize - 1]
     }
 
-    /// What `kv admin` says to a member, and what that answers.
-    pub(crate) fn admin(&self, asked: u64, words: &[&str]) -> Result<String, String> {
-        answer_of(self.admin_client(asked).args(words))
+    /// Runs `kv admin` against a member. Returns its output or its error.
+    pub(crate) fn admin(&self, via: u64, words: &[&str]) -> Result<String, String> {
+        output_of(self.admin_client(via).args(words))
     }
 
-    /// `kv admin` for a member.
-    pub(crate) fn admin_client(&self, asked: u64) -> Command {
+    /// Returns the `kv admin` command for a member.
+    pub(crate) fn admin_client(&self, via: u64) -> Command {
         let mut command = kv();
-        command.args(["admin", "--endpoint", &format!("127.0.0.1:{}", self.client_port(asked))]);
+        command.args(["admin", "--endpoint", &format!("127.0.0.1:{}", self.client_port(via))]);
         command
     }
 
-    /// Adds a node that waits for it, through a member, and gives it a vote.
-    pub(crate) fn add_voter(&self, asked: u64, id: u64) {
+    /// Adds the joining node `id` through the member `via`, and promotes it to voter.
+    pub(crate) fn add_voter(&self, via: u64, id: u64) {
         let address = format!("127.0.0.1:{}", self.peer_port(id));
         for words in [&["add", &id.to_string(), &address][..], &["promote", &id.to_string()]] {
-            self.admin(asked, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+            self.admin(via, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
         }
     }
 
-    /// `kv client` for the initial members, if they take sessions.
+    /// Returns the `kv client` command for the initial members, which need `--client-listen {sessions}`.
     pub(crate) fn session_client(&self) -> Command {
         let server = |id: u64| format!("{id}=127.0.0.1:{}", self.session_ports[id as usize - 1]);
         let mut command = kv();
@@ -200,7 +200,7 @@ impl Cluster {
         command
     }
 
-    /// From its next start on a member listens to the others elsewhere: where a sixth member would.
+    /// Gives a member the peer port of member 6, from its next start on.
     pub(crate) fn relocate(&mut self, id: u64) {
         self.peer_ports.swap(id as usize - 1, 5);
     }
@@ -209,12 +209,12 @@ impl Cluster {
         self.peer_ports[id as usize - 1]
     }
 
-    /// Kills a member at once: nothing is tidied up.
+    /// Kills a member with SIGKILL.
     pub(crate) fn kill(&mut self, id: u64) {
         self.members.remove(&id).expect("the member runs");
     }
 
-    /// Kills all members, as close together as it can be done.
+    /// Kills all members, as nearly simultaneously as possible.
     pub(crate) fn kill_all(&mut self) {
         for process in self.members.values_mut() {
             process.0.kill().expect("a process of ours can be killed");
@@ -222,43 +222,43 @@ impl Cluster {
         self.members.clear();
     }
 
-    /// From now on members are started with these options, too.
+    /// Adds options for every later start of a member.
     pub(crate) fn add_options(&mut self, options: &[&str]) {
-        self.limits.extend(options.iter().map(|&option| option.to_owned()));
+        self.options.extend(options.iter().map(|&option| option.to_owned()));
     }
 
-    /// Asks a member to stop, and asserts that it ends well.
+    /// Stops a member with SIGTERM, and asserts that it exits successfully.
     pub(crate) fn terminate(&mut self, id: u64) {
         assert!(self.members.remove(&id).expect("the member runs").end_by("-TERM"));
     }
 
-    /// A connection to a member, with the password if it asks for one.
+    /// Connects to a member, with the password of `--requirepass` if that option is set.
     pub(crate) fn connect(&self, id: u64) -> RedisResult<Connection> {
-        let password = self.limits.iter().skip_while(|option| *option != "--requirepass").nth(1);
+        let password = self.options.iter().skip_while(|option| *option != "--requirepass").nth(1);
         let user = password.map(|password| format!(":{password}@")).unwrap_or_default();
         connect(&format!("{user}127.0.0.1:{}", self.client_port(id)))
     }
 
-    /// One command on a connection of its own.
-    pub(crate) fn ask<A: redis::FromRedisValue>(&self, id: u64, words: &[&str]) -> RedisResult<A> {
+    /// Sends a command on a new connection.
+    pub(crate) fn query<A: redis::FromRedisValue>(&self, id: u64, words: &[&str]) -> RedisResult<A> {
         command(words).query(&mut self.connect(id)?)
     }
 
     /// Sets a key through a member.
     #[track_caller]
     pub(crate) fn set(&self, id: u64, key: &str, value: &str) {
-        assert_eq!(self.ask(id, &["SET", key, value]), Ok("OK".to_owned()), "at member {id}");
+        assert_eq!(self.query(id, &["SET", key, value]), Ok("OK".to_owned()), "at member {id}");
     }
 
-    /// A field of INFO.
+    /// Returns a field of `INFO replication`.
     pub(crate) fn info(&self, id: u64, field: &str) -> String {
-        let info: String = self.ask(id, &["INFO", "replication"]).expect("INFO needs no leader");
+        let info: String = self.query(id, &["INFO", "replication"]).expect("INFO needs no leader");
         let prefix = format!("{field}:");
         let line = info.lines().find_map(|line| line.strip_prefix(&prefix));
         line.unwrap_or_else(|| panic!("INFO has no {field}: {info}")).to_owned()
     }
 
-    /// Waits until a running member leads, and returns it; on an engine without leaders, any.
+    /// Waits for a leader among the running members, and returns its ID. With a leaderless engine, returns any member.
     pub(crate) fn leader(&self) -> u64 {
         let decides = if selected::capabilities().leader { "leader" } else { "peer" };
         let leads = || self.members.keys().copied().find(|id| self.info(*id, "quorate_role") == decides);
@@ -267,10 +267,10 @@ impl Cluster {
         leader
     }
 
-    /// Waits until all members have applied the same, and checks that they hold the same.
+    /// Waits until all members have the same applied index, and asserts that they have the same contents.
     ///
-    /// A read may finish a write whose proposer died over it, on an engine without a leader. So what was read counts
-    /// only where all were at the same position before and after.
+    /// With a leaderless engine, a read may complete a write whose proposer has died. So the contents are compared only if the applied index
+    /// was the same before and after the reads.
     pub(crate) fn assert_converged(&self) {
         let contents = wait_for("all members to have applied the same", || {
             let position = self.common_position()?;
@@ -281,33 +281,33 @@ impl Cluster {
         assert_eq!(contents[1], contents[2]);
     }
 
-    /// Up to where all members have applied, if that is the same.
+    /// Returns the applied index, if it is the same on all members.
     fn common_position(&self) -> Option<String> {
         let [first, second, third] = MEMBERS.map(|id| self.info(id, "applied_index"));
         (first == second && second == third).then_some(first)
     }
 
-    /// All keys with their values, as one member tells them.
+    /// Reads all keys and values through a member.
     pub(crate) fn contents(&self, id: u64) -> HashMap<String, String> {
-        let keys: Vec<String> = self.ask(id, &["KEYS", "*"]).expect("KEYS is answered");
+        let keys: Vec<String> = self.query(id, &["KEYS", "*"]).expect("KEYS is answered");
         let mut words = vec!["MGET"];
         words.extend(keys.iter().map(String::as_str));
         let values: Vec<String> = match keys.as_slice() {
             [] => Vec::new(),
-            _ => self.ask(id, &words).expect("MGET is answered"),
+            _ => self.query(id, &words).expect("MGET is answered"),
         };
         keys.into_iter().zip(values).collect()
     }
 }
 
-/// A connection to what serves at this address.
+/// Connects a Redis client to `address`.
 pub(crate) fn connect(address: &str) -> RedisResult<Connection> {
-    let connection = Client::open(format!("redis://{address}/"))?.get_connection_with_timeout(PATIENCE)?;
-    connection.set_read_timeout(Some(PATIENCE))?;
+    let connection = Client::open(format!("redis://{address}/"))?.get_connection_with_timeout(TIMEOUT)?;
+    connection.set_read_timeout(Some(TIMEOUT))?;
     Ok(connection)
 }
 
-/// A command of the redis crate from its words.
+/// Builds a command of the crate `redis` from its name and arguments.
 pub(crate) fn command(words: &[&str]) -> redis::Cmd {
     let mut command = redis::cmd(words[0]);
     for word in &words[1..] {
@@ -316,22 +316,22 @@ pub(crate) fn command(words: &[&str]) -> redis::Cmd {
     command
 }
 
-/// Runs a command that is to end of itself, and returns how, and what it said.
+/// Runs a command that must exit within [`TIMEOUT`], and returns its output.
 pub(crate) fn run_to_end(command: &mut Command) -> Output {
     let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("kv starts");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while process.try_wait().expect("a process of ours can be waited for").is_none() {
         if Instant::now() > deadline {
             process.kill().expect("a process of ours can be killed");
-            panic!("it was not refused: {:?}", process.wait_with_output());
+            panic!("the command did not exit: {:?}", process.wait_with_output());
         }
         sleep(Duration::from_millis(10));
     }
     process.wait_with_output().expect("its output can be read")
 }
 
-/// What a command says that ends well, or what is wrong.
-pub(crate) fn answer_of(command: &mut Command) -> Result<String, String> {
+/// Runs a command to completion. Returns its standard output on success, and its standard error on failure.
+pub(crate) fn output_of(command: &mut Command) -> Result<String, String> {
     let output = run_to_end(command);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
@@ -339,10 +339,10 @@ pub(crate) fn answer_of(command: &mut Command) -> Result<String, String> {
 
 /// Runs a client with a short deadline until its error contains `cause`. The client must fail each time.
 ///
-/// On a busy machine the deadline may pass before a member has told the client the cause.
+/// On a busy machine, the deadline may pass before the client has received the cause from a member.
 pub(crate) fn assert_refused(client: &mut Command, cause: &str) {
     wait_for(cause, || {
-        let error = answer_of(client).expect_err("the client is refused");
+        let error = output_of(client).expect_err("the client is refused");
         println!("{error}");
         error.contains(cause).then_some(())
     });
@@ -351,26 +351,26 @@ pub(crate) fn assert_refused(client: &mut Command, cause: &str) {
 /// Starts a program, and waits for the first line of its output.
 pub(crate) fn first_line_of(command: &mut Command) -> (Process, String) {
     let mut process = Process::start(command.stdout(Stdio::piped()));
-    let mut said = BufReader::new(process.0.stdout.take().expect("its output is piped"));
+    let mut output = BufReader::new(process.0.stdout.take().expect("its output is piped"));
     let mut line = String::new();
-    said.read_line(&mut line).expect("its output can be read");
+    output.read_line(&mut line).expect("its output can be read");
     (process, line)
 }
 
-/// Tries again until there is something, and returns it.
+/// Retries `attempt` until it returns a value. Panics after [`TIMEOUT`].
 pub(crate) fn wait_for<A>(what: &str, mut attempt: impl FnMut() -> Option<A>) -> A {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = attempt() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         sleep(Duration::from_millis(20));
     }
 }
 
-/// Kills a process, and returns what it has said on its standard error.
-pub(crate) fn last_output_of(mut process: Process) -> String {
+/// Kills a process, and returns its standard error.
+pub(crate) fn kill_and_read_stderr(mut process: Process) -> String {
     let errors = process.0.stderr.take().expect("its errors are piped");
     drop(process);
     io::read_to_string(errors).expect("its errors can be read")

@@ -1,5 +1,4 @@
-//! [`Wires`]: what goes from one member to another goes through a proxy, so that a member can be cut off without the help of
-//! the system.
+//! [`Proxies`]: a TCP proxy for each pair of members, so that a test can partition a member without privileges.
 
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -10,14 +9,14 @@ use tokio::runtime::{Builder, Runtime};
 use crate::processes::MEMBERS;
 use tests::proxy::{Fault, Wire};
 
-pub(crate) struct Wires {
-    /// From one member to another.
+pub(crate) struct Proxies {
+    /// The proxies, by source and destination member.
     between: BTreeMap<(u64, u64), Wire>,
     _runtime: Runtime,
 }
 
-impl Wires {
-    /// Wires between members that listen at the port that this says.
+impl Proxies {
+    /// Starts the proxies. `peer_port` returns the port on which a member listens.
     pub(crate) fn new(peer_port: impl Fn(u64) -> u16) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let wire = |from: u64, to: u64| {
@@ -32,8 +31,8 @@ impl Wires {
         self.between[&(from, to)].address().port()
     }
 
-    /// For so long nothing gets to this member or away from it. As on any network, what was sent meanwhile comes late.
-    pub(crate) fn cut_off(&self, id: u64, time: Duration) {
+    /// Delays all traffic from and to member `id`, and blocks for `time`. As on a real network, the delayed data arrives afterwards.
+    pub(crate) fn partition(&self, id: u64, time: Duration) {
         let its_own = self.between.iter().filter(|((from, to), _)| *from == id || *to == id);
         let its_own: Vec<_> = its_own.map(|(_, wire)| wire).collect();
         its_own.iter().for_each(|wire| wire.set(Fault::Delay(time)));

@@ -1,4 +1,4 @@
-//! What a connection may ask its queries to have seen, and what it gets when the others are gone.
+//! The read levels of a connection, with and without a quorum.
 
 use redis::{Connection, RedisResult};
 
@@ -6,19 +6,19 @@ use crate::processes::{Cluster, MEMBERS, command, wait_for};
 use tests::engines::Needs;
 use tests::selected;
 
-fn say<A: redis::FromRedisValue>(connection: &mut Connection, line: &str) -> RedisResult<A> {
+fn send<A: redis::FromRedisValue>(connection: &mut Connection, line: &str) -> RedisResult<A> {
     command(&line.split(' ').collect::<Vec<_>>()).query(connection)
 }
 
 #[test]
-fn each_level_is_taken_and_a_wrong_one_is_refused() {
+fn readlevel_accepts_valid_levels_and_rejects_others() {
     let cluster = Cluster::start();
     let mut connection = cluster.connect(2).expect("all members serve");
     for level in ["LINEARIZABLE", "lease", "OWNWRITES", "STALE 5000"] {
         for line in [format!("CLIENT READLEVEL {level}"), format!("SET k {}", level.replace(' ', "-"))] {
-            assert_eq!(say(&mut connection, &line), Ok("OK".to_owned()));
+            assert_eq!(send(&mut connection, &line), Ok("OK".to_owned()));
         }
-        let seen: String = say(&mut connection, "GET k").expect("a healthy cluster");
+        let seen: String = send(&mut connection, "GET k").expect("a healthy cluster");
         if !level.starts_with("STALE") {
             assert_eq!(seen, level.replace(' ', "-"));
         }
@@ -26,16 +26,16 @@ fn each_level_is_taken_and_a_wrong_one_is_refused() {
     for wrong in
         ["CLIENT READLEVEL", "CLIENT READLEVEL best", "CLIENT READLEVEL STALE", "CLIENT READLEVEL STALE x"]
     {
-        let refused: RedisResult<String> = say(&mut connection, wrong);
-        let sentence = refused.expect_err(wrong).to_string();
-        assert!(sentence.contains("STALE milliseconds"), "{sentence}");
+        let refused: RedisResult<String> = send(&mut connection, wrong);
+        let message = refused.expect_err(wrong).to_string();
+        assert!(message.contains("STALE milliseconds"), "{message}");
     }
 }
 
-/// With the drift of clocks stated. Long timeouts make for a lease that does not end before the answer on a busy machine.
+/// The long election timeout keeps the lease from expiring before the reply on a busy machine.
 #[test]
-fn a_leader_answers_from_its_lease_without_followers() {
-    let name = "read_levels::a_leader_answers_from_its_lease_without_followers";
+fn lease_read_with_paused_followers_succeeds() {
+    let name = "read_levels::lease_read_with_paused_followers_succeeds";
     if !selected::can_take(name, Needs::Leader) {
         return;
     }
@@ -43,32 +43,32 @@ fn a_leader_answers_from_its_lease_without_followers() {
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader).expect("all members serve");
     for line in ["SET k v", "CLIENT READLEVEL LEASE"] {
-        assert_eq!(say(&mut connection, line), Ok("OK".to_owned()));
+        assert_eq!(send(&mut connection, line), Ok("OK".to_owned()));
     }
     let others = MEMBERS.into_iter().filter(|id| *id != leader);
     others.clone().for_each(|id| cluster.signal(id, "-STOP"));
-    let seen: RedisResult<String> = say(&mut connection, "GET k");
+    let seen: RedisResult<String> = send(&mut connection, "GET k");
     others.for_each(|id| cluster.signal(id, "-CONT"));
     assert_eq!(seen, Ok("v".to_owned()));
 }
 
-/// One member of three is left. It can say what it knows, and only that.
+/// With 1 of 3 members left, only the levels that need no quorum succeed.
 #[test]
-fn a_member_alone_answers_what_needs_no_quorum() {
+fn member_without_quorum_serves_only_local_read_levels() {
     let mut cluster = Cluster::start();
     let mut connection = cluster.connect(1).expect("all members serve");
-    let mut answers = |line: &str, answer: &str| {
-        assert_eq!(say(&mut connection, line), Ok(answer.to_owned()), "{line}");
+    let mut assert_reply = |line: &str, reply: &str| {
+        assert_eq!(send(&mut connection, line), Ok(reply.to_owned()), "{line}");
     };
-    answers("SET k v", "OK");
+    assert_reply("SET k v", "OK");
     cluster.kill(2);
     cluster.kill(3);
-    answers("CLIENT READLEVEL OWNWRITES", "OK");
-    answers("GET k", "v");
-    answers("READONLY", "OK");
-    // For a second at most it may say what it knew.
-    wait_for("the answer to be too old to give", || {
-        let seen: RedisResult<String> = say(&mut connection, "GET k");
+    assert_reply("CLIENT READLEVEL OWNWRITES", "OK");
+    assert_reply("GET k", "v");
+    assert_reply("READONLY", "OK");
+    // The local state may be served for at most 1 second.
+    wait_for("the local state to be too stale", || {
+        let seen: RedisResult<String> = send(&mut connection, "GET k");
         match seen {
             Ok(value) => {
                 assert_eq!(value, "v");
@@ -80,7 +80,7 @@ fn a_member_alone_answers_what_needs_no_quorum() {
             }
         }
     });
-    assert_eq!(say(&mut connection, "READWRITE"), Ok("OK".to_owned()));
-    let refused: RedisResult<String> = say(&mut connection, "GET k");
-    assert_eq!(refused.expect_err("nobody to ask").code(), Some("CLUSTERDOWN"));
+    assert_eq!(send(&mut connection, "READWRITE"), Ok("OK".to_owned()));
+    let refused: RedisResult<String> = send(&mut connection, "GET k");
+    assert_eq!(refused.expect_err("there is no quorum").code(), Some("CLUSTERDOWN"));
 }

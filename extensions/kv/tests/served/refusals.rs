@@ -1,86 +1,90 @@
-//! Mistakes of operators: each is refused with a sentence that says what to do.
+//! Operator mistakes. Each mistake causes a message with the remedy.
 
 use std::thread::scope;
 
-use crate::credentials::is_kept_out;
+use crate::credentials::assert_peer_rejected;
 use crate::exactly_once::{SESSIONS, client};
-use crate::processes::{Cluster, answer_of, last_output_of, wait_for};
+use crate::processes::{Cluster, kill_and_read_stderr, output_of, wait_for};
 use tests::ports::free_ports;
 
-/// What it said on its way out; it must not have gone well.
+/// Asserts that `command` fails with an error about a node, and returns the error.
 fn refused(command: &mut std::process::Command) -> String {
-    let said = answer_of(command).expect_err("it is refused");
-    assert!(said.starts_with("kv: node "), "{said}");
-    said
+    let output = output_of(command).expect_err("the command fails");
+    assert!(output.starts_with("kv: node "), "{output}");
+    output
 }
 
 #[test]
-fn a_second_process_on_one_folder() {
+fn directory_in_use_prevents_start() {
     let cluster = Cluster::start();
     let [client, peers] = free_ports();
     let mut second = cluster.command(1);
     second.args(["--listen", &format!("127.0.0.1:{client}"), "--peer-listen", &format!("127.0.0.1:{peers}")]);
-    let said = refused(&mut second);
-    assert!(said.contains("is in use by another process; stop that one, or choose another folder"), "{said}");
+    let output = refused(&mut second);
+    assert!(
+        output.contains("is in use by another process; stop that one, or choose another folder"),
+        "{output}"
+    );
 }
 
 #[test]
-fn the_log_of_another_node() {
+fn log_of_other_node_prevents_start() {
     let mut cluster = Cluster::start();
     cluster.kill(1);
     cluster.kill(2);
     let mut wrong = cluster.command(2);
     wrong.arg("--data").arg(cluster.data(1));
-    let said = refused(&mut wrong);
-    assert!(said.contains("belongs to node 1, not 2; "), "{said}");
+    let output = refused(&mut wrong);
+    assert!(output.contains("belongs to node 1, not 2; "), "{output}");
 }
 
 #[test]
-fn the_log_of_another_cluster() {
+fn log_of_other_cluster_prevents_start() {
     let mut cluster = Cluster::start();
     cluster.kill(1);
-    let said = refused(cluster.command(1).args(["--cluster", "other"]));
-    assert!(said.contains("belongs to cluster kv, not other; "), "{said}");
+    let output = refused(cluster.command(1).args(["--cluster", "other"]));
+    assert!(output.contains("belongs to cluster kv, not other; "), "{output}");
 }
 
 #[test]
-fn a_bootstrap_names_the_missing_member() {
-    let mut cluster = Cluster::assembled(&SESSIONS);
+fn bootstrap_incomplete_errors_name_missing_member() {
+    let mut cluster = Cluster::unstarted(&SESSIONS);
     [1, 2].into_iter().for_each(|id| cluster.start_member(id));
     let missing = format!("node 3 at 127.0.0.1:{}", cluster.peer_port(3));
-    let says_so = |told: &str| told.contains("not bootstrapped yet") && told.contains(&missing);
-    // Each answer takes a request's deadline.
+    let names_member = |output: &str| output.contains("not bootstrapped yet") && output.contains(&missing);
+    // Runs the requests concurrently, because each request waits for its deadline.
     scope(|threads| {
         let operator = threads.spawn(|| cluster.admin(2, &["members"]));
         let client = threads.spawn(|| client(&cluster, &["--deadline", "15", "SET", "k", "v"]));
-        let refusal = cluster.ask::<String>(1, &["SET", "k", "v"]).expect_err("nobody can lead yet");
+        let refusal =
+            cluster.query::<String>(1, &["SET", "k", "v"]).expect_err("the cluster is not bootstrapped");
         assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
-        assert!(says_so(&refusal.to_string()), "{refusal}");
-        let told = operator.join().expect("it only asks").expect_err("nobody leads");
-        assert!(told.starts_with("kv: CLUSTERDOWN") && says_so(&told), "{told}");
-        let told = client.join().expect("it only asks").expect_err("nobody takes its command");
-        assert!(told.starts_with("kv: CLUSTERDOWN") && says_so(&told), "{told}");
+        assert!(names_member(&refusal.to_string()), "{refusal}");
+        let output = operator.join().expect("the thread does not panic").expect_err("there is no leader");
+        assert!(output.starts_with("kv: CLUSTERDOWN") && names_member(&output), "{output}");
+        let output = client.join().expect("the thread does not panic").expect_err("there is no leader");
+        assert!(output.starts_with("kv: CLUSTERDOWN") && names_member(&output), "{output}");
     });
-    let status = cluster.admin(1, &["status"]).expect("it takes no leader");
-    assert!(says_so(&status), "{status}");
+    let status = cluster.admin(1, &["status"]).expect("STATUS needs no leader");
+    assert!(names_member(&status), "{status}");
     cluster.start_member(3);
-    let served = wait_for("the three to serve", || cluster.ask::<String>(1, &["SET", "k", "v"]).ok());
+    let served = wait_for("the three to serve", || cluster.query::<String>(1, &["SET", "k", "v"]).ok());
     assert_eq!(served, "OK");
 }
 
 #[test]
-fn a_member_of_another_cluster_is_reported() {
+fn member_of_other_cluster_is_rejected_and_logged() {
     let mut cluster = Cluster::start();
     cluster.kill(3);
     let elsewhere = cluster.data(9);
-    let mut stranger = cluster.command(3);
-    stranger.args(["--cluster", "other"]).arg("--data").arg(elsewhere);
-    let said = is_kept_out(&cluster, &mut stranger);
-    assert!(said.contains("cluster"), "{said:?}");
+    let mut foreign_member = cluster.command(3);
+    foreign_member.args(["--cluster", "other"]).arg("--data").arg(elsewhere);
+    let output = assert_peer_rejected(&cluster, &mut foreign_member);
+    assert!(output.contains("cluster"), "{output:?}");
 }
 
 #[test]
-fn a_list_of_peers_that_contradicts_the_log_is_reported_and_the_log_counts() {
+fn peers_differing_from_log_warn_and_log_wins() {
     let mut cluster = Cluster::start();
     cluster.set(3, "k", "v");
     cluster.kill(3);
@@ -88,19 +92,21 @@ fn a_list_of_peers_that_contradicts_the_log_is_reported_and_the_log_counts() {
     let mut command = cluster.command(3);
     command.args(["--peer", &format!("4=127.0.0.1:{nobody}")]);
     let process = cluster.start_piped(3, &mut command);
-    assert_eq!(cluster.ask(3, &["GET", "k"]), Ok("v".to_owned()), "it serves reads as before");
-    let said = last_output_of(process);
+    assert_eq!(cluster.query(3, &["GET", "k"]), Ok("v".to_owned()), "it serves reads as before");
+    let output = kill_and_read_stderr(process);
     assert!(
-        said.contains("--peer names the members {1, 2, 3, 4}, but the log says {1, 2, 3}; the log counts"),
-        "{said:?}"
+        output.contains(
+            "--peer names the members {1, 2, 3, 4}, but the log has {1, 2, 3}; the log takes precedence"
+        ),
+        "{output:?}"
     );
 }
 
 #[test]
-fn an_address_that_another_process_serves_clients_on() {
+fn listen_address_in_use_prevents_start() {
     let mut cluster = Cluster::start();
     cluster.kill(1);
     let taken = format!("127.0.0.1:{}", cluster.client_port(2));
-    let said = refused(cluster.command(1).args(["--listen", &taken]));
-    assert!(said.contains("is in use; stop the other process, or serve clients elsewhere"), "{said}");
+    let output = refused(cluster.command(1).args(["--listen", &taken]));
+    assert!(output.contains("is in use; stop the other process, or serve clients elsewhere"), "{output}");
 }

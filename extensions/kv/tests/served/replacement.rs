@@ -1,4 +1,4 @@
-//! Members come and go by the commands of docs/membership.md, while clients write and read.
+//! Membership changes with the commands of docs/membership.md, and the other commands of `kv admin`.
 
 use std::path::Path;
 use std::thread::scope;
@@ -10,17 +10,17 @@ use tests::engines::Needs;
 use tests::selected;
 
 const CLIENTS: u64 = 4;
-/// The longest election timeout of these members. Long, so that no election is caused by a busy machine, and an unexpected one is noticed.
+/// The maximum election timeout. Long, so that a busy machine causes no election, and so that an unexpected election is noticeable.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether the engine can take this test, or this part of one.
+/// Returns whether the engine supports membership changes. If not, reports `test` as skipped.
 fn can_change_members(test: &str) -> bool {
     selected::can_take(&format!("replacement::{test}"), Needs::MembershipChange)
 }
 
 #[test]
-fn all_three_members_are_replaced_under_load_and_nothing_is_lost() {
-    if !can_change_members("all_three_members_are_replaced_under_load_and_nothing_is_lost") {
+fn replacing_all_members_under_load_is_linearizable() {
+    if !can_change_members("replacing_all_members_under_load_is_linearizable") {
         return;
     }
     let timeout = ELECTION_TIMEOUT.as_millis().to_string();
@@ -30,7 +30,7 @@ fn all_three_members_are_replaced_under_load_and_nothing_is_lost() {
     scope(|threads| {
         let client = |id| threads.spawn(move || load.run(id));
         let clients: Vec<_> = (0..CLIENTS).map(client).collect();
-        load.goes_on();
+        load.wait_for_progress();
         for (old, new) in [(1, 4), (2, 5), (3, 6)] {
             replace(&mut cluster, load, old, new);
         }
@@ -38,7 +38,7 @@ fn all_three_members_are_replaced_under_load_and_nothing_is_lost() {
         clients.into_iter().for_each(|client| client.join().expect("no client panics"));
     });
     load.assert_linearizable();
-    let (pause, count) = (load.longest_pause(), load.answered());
+    let (pause, count) = (load.longest_pause(), load.acknowledged());
     println!("{count} writes answered, none later than {} ms after the one before", pause.as_millis());
     assert!(pause < 2 * ELECTION_TIMEOUT, "writes stalled for {pause:?}, two election timeouts and more");
     let members = cluster.admin(5, &["members"]).unwrap();
@@ -47,60 +47,60 @@ fn all_three_members_are_replaced_under_load_and_nothing_is_lost() {
     assert_eq!(members.matches(": voter").count(), 3, "{members}");
 }
 
-/// Adds one, lets it catch up and vote, and removes another, which is stopped then.
+/// Adds `new` as a voter, and then removes and stops `old`.
 fn replace(cluster: &mut Cluster, load: &Load, old: u64, new: u64) {
     let stays = new - 1;
     let begun = Instant::now();
     cluster.start_joining(new, &(old..new).collect::<Vec<_>>());
     cluster.add_voter(stays, new);
-    load.ask_also(cluster.client_port(new));
-    load.goes_on();
-    load.ask_no_longer(cluster.client_port(old));
+    load.add_port(cluster.client_port(new));
+    load.wait_for_progress();
+    load.remove_port(cluster.client_port(old));
     cluster.admin(new, &["remove", &old.to_string()]).unwrap();
     cluster.terminate(old);
-    load.goes_on();
+    load.wait_for_progress();
     println!("node {new} took the place of node {old} within {} ms", begun.elapsed().as_millis());
 }
 
 #[test]
-fn a_wiped_member_reports_it_and_returns_once_it_is_added_again() {
+fn wiped_member_is_refused_until_added_again() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
     let (wiped, stays) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    cluster.ask::<String>(stays, &["SET", "k", "v"]).unwrap();
+    cluster.query::<String>(stays, &["SET", "k", "v"]).unwrap();
     cluster.kill(wiped);
     std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
     cluster.start_member(wiped);
-    let told = format!("refused: node {wiped} is known by another disk");
-    wait_for("the member to learn of it", || {
-        cluster.admin(wiped, &["status"]).ok().filter(|status| status.contains(&told))
+    let output = format!("refused: node {wiped} is known by another disk");
+    wait_for("the member to report the refusal", || {
+        cluster.admin(wiped, &["status"]).ok().filter(|status| status.contains(&output))
     });
-    if !can_change_members("a_wiped_member_reports_it_and_returns_once_it_is_added_again, its return") {
+    if !can_change_members("wiped_member_is_refused_until_added_again, its return") {
         let refused = cluster.admin(stays, &["remove", &wiped.to_string()]).unwrap_err();
         assert!(refused.contains("does not support a change of membership"), "{refused}");
         return;
     }
     cluster.admin(stays, &["remove", &wiped.to_string()]).unwrap();
     cluster.add_voter(stays, wiped);
-    let status = wait_for("the member to be one again", || {
+    let status = wait_for("the member to be readmitted", || {
         cluster.admin(wiped, &["status"]).ok().filter(|status| !status.contains("refused:"))
     });
     assert!(status.contains(&format!("node {wiped}: voter")), "{status}");
-    assert_eq!(cluster.ask::<String>(wiped, &["GET", "k"]).unwrap(), "v");
+    assert_eq!(cluster.query::<String>(wiped, &["GET", "k"]).unwrap(), "v");
 }
 
-/// A disk is damaged, and no operator repairs the machine.
+/// The member recovers without any action of an operator.
 #[test]
-fn a_member_whose_log_is_damaged_comes_back_by_itself() {
-    if !can_change_members("a_member_whose_log_is_damaged_comes_back_by_itself") {
+fn member_with_damaged_log_rejoins_automatically() {
+    if !can_change_members("member_with_damaged_log_rejoins_automatically") {
         return;
     }
     let mut cluster = Cluster::start_with(&["--rejoin-if-damaged"]);
     let leader = cluster.leader();
     let (damaged, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let value = "a value that is found in a file";
-    cluster.ask::<String>(damaged, &["SET", "k", value]).unwrap();
-    // The disk it votes by. None while members change: the others may still decide without it then.
+    cluster.query::<String>(damaged, &["SET", "k", value]).unwrap();
+    // Returns the store ID with which the member votes. `None` during a membership change, when a quorum may still exclude the member.
     let disk = |cluster: &Cluster| {
         let members = cluster.admin(leader, &["members"]).ok()?;
         let change = ["coming", "leaving", "learner"].iter().any(|word| members.contains(word));
@@ -111,19 +111,19 @@ fn a_member_whose_log_is_damaged_comes_back_by_itself() {
     cluster.terminate(damaged);
     flip_a_bit_of(value, &cluster.data(damaged));
     cluster.start_member(damaged);
-    wait_for("it to vote, from another disk", || disk(&cluster).filter(|disk| *disk != before));
-    // With the third one gone, its vote and its disk count.
+    wait_for("the member to vote with a new store ID", || disk(&cluster).filter(|disk| *disk != before));
+    // With the third member down, a write needs the vote and the disk of the recovered member.
     cluster.kill(other);
-    wait_for("the two to decide", || cluster.ask::<String>(leader, &["SET", "l", "w"]).ok());
+    wait_for("the two to decide", || cluster.query::<String>(leader, &["SET", "l", "w"]).ok());
     assert_eq!(
-        cluster.ask::<(String, String)>(damaged, &["MGET", "k", "l"]).unwrap(),
+        cluster.query::<(String, String)>(damaged, &["MGET", "k", "l"]).unwrap(),
         (value.into(), "w".into())
     );
 }
 
-fn flip_a_bit_of(value: &str, folder: &Path) {
+fn flip_a_bit_of(value: &str, directory: &Path) {
     for path in
-        std::fs::read_dir(folder).unwrap().map(|item| item.unwrap().path()).filter(|path| path.is_file())
+        std::fs::read_dir(directory).unwrap().map(|item| item.unwrap().path()).filter(|path| path.is_file())
     {
         let mut bytes = std::fs::read(&path).unwrap();
         if let Some(at) = bytes.windows(value.len()).position(|window| window == value.as_bytes()) {
@@ -135,28 +135,28 @@ fn flip_a_bit_of(value: &str, folder: &Path) {
 }
 
 #[test]
-fn a_member_that_moves_is_found_where_the_operator_says() {
-    if !can_change_members("a_member_that_moves_is_found_where_the_operator_says") {
+fn moved_member_is_reached_after_admin_address() {
+    if !can_change_members("moved_member_is_reached_after_admin_address") {
         return;
     }
     let mut cluster = Cluster::start();
     let stays = cluster.leader();
     let moves = stays % 3 + 1;
     cluster.terminate(moves);
-    cluster.ask::<String>(stays, &["SET", "k", "v"]).unwrap();
+    cluster.query::<String>(stays, &["SET", "k", "v"]).unwrap();
     cluster.relocate(moves);
     cluster.start_member(moves);
     let address = format!("127.0.0.1:{}", cluster.peer_port(moves));
     cluster.admin(stays, &["address", &moves.to_string(), &address]).unwrap();
-    let seen = || cluster.ask::<String>(moves, &["GET", "k"]).ok();
-    assert_eq!(wait_for("the others to call where it is", seen), "v");
+    let seen = || cluster.query::<String>(moves, &["GET", "k"]).ok();
+    assert_eq!(wait_for("the peers to connect to the new address", seen), "v");
     let members = cluster.admin(moves, &["members"]).unwrap();
     assert!(members.lines().any(|line| line.ends_with(&address) || line.contains(&format!("at {address},"))));
 }
 
 #[test]
-fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
-    if !can_change_members("who_is_needed_for_a_majority_is_removed_by_force_alone") {
+fn remove_voter_needed_for_quorum_requires_force() {
+    if !can_change_members("remove_voter_needed_for_quorum_requires_force") {
         return;
     }
     let mut cluster = Cluster::start_with(&["--election-timeout-ms", "1000"]);
@@ -173,7 +173,7 @@ fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
     let listed = cluster.admin(leader, &["members"]).unwrap();
     assert!(listed.contains(&format!("node {id}: voter")), "{listed}");
     let mut forced = cluster.admin_client(leader).args(["remove", &id, "--force"]).spawn().unwrap();
-    // Nothing is decided until the other is back.
+    // Nothing commits until the killed member is back.
     cluster.start_member(silent);
     forced.wait().unwrap();
     wait_for("the member to be gone", || {
@@ -182,40 +182,40 @@ fn who_is_needed_for_a_majority_is_removed_by_force_alone() {
 }
 
 #[test]
-fn a_member_takes_a_snapshot_when_the_operator_says() {
+fn admin_snapshot_snapshots_only_contacted_member() {
     let cluster = Cluster::start();
-    // The newest snapshot is named after the last entry in it.
+    // A snapshot file is named after its last index.
     let newest = |id: u64| {
         let files = std::fs::read_dir(cluster.data(id).join("snapshots")).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         names.filter_map(|name| u64::from_str_radix(name.strip_suffix(".snap")?, 16).ok()).max()
     };
-    cluster.ask::<String>(2, &["SET", "k", "v"]).unwrap();
-    // That of entry 0 is the state that the cluster began with.
+    cluster.query::<String>(2, &["SET", "k", "v"]).unwrap();
+    // The snapshot at index 0 is the initial state.
     let first = wait_for("the first snapshot with entries in it", || newest(2).filter(|entry| *entry > 0));
-    cluster.ask::<String>(2, &["SET", "k", "v"]).unwrap();
-    let said = cluster.admin(1, &["snapshot"]).unwrap();
-    let upto = said.strip_prefix("the snapshot holds everything up to entry ").expect(&said);
-    assert!(upto.starts_with(&newest(1).unwrap().to_string()), "{said}");
+    cluster.query::<String>(2, &["SET", "k", "v"]).unwrap();
+    let output = cluster.admin(1, &["snapshot"]).unwrap();
+    let upto = output.strip_prefix("the snapshot holds everything up to entry ").expect(&output);
+    assert!(upto.starts_with(&newest(1).unwrap().to_string()), "{output}");
     assert_eq!(newest(2), Some(first), "only the member that is asked takes one");
 }
 
 #[test]
-fn what_an_operator_gets_wrong_is_answered_with_what_to_do() {
+fn admin_invalid_request_error_names_remedy() {
     let cluster = Cluster::start();
     let refused = |words: &[&str]| cluster.admin(1, words).unwrap_err();
     assert!(refused(&["add", "4", "nowhere"]).contains("such as 10.0.0.4:7000"));
     let nobody =
         crate::processes::kv().args(["admin", "--endpoint", "127.0.0.1:1", "members"]).output().unwrap();
-    let said = String::from_utf8_lossy(&nobody.stderr).into_owned();
-    assert!(said.contains("name with --endpoint where a member that runs serves its clients"), "{said}");
-    let usage = cluster.ask::<String>(1, &["ADMIN", "NONSENSE"]).unwrap_err().to_string();
+    let output = String::from_utf8_lossy(&nobody.stderr).into_owned();
+    assert!(output.contains("name with --endpoint where a member that runs serves its clients"), "{output}");
+    let usage = cluster.query::<String>(1, &["ADMIN", "NONSENSE"]).unwrap_err().to_string();
     assert!(usage.contains("ADMIN MEMBERS, STATUS, ADD id host:port"), "{usage}");
-    let inside = cluster.ask::<String>(1, &["ADMIN", "MEMBERS"]).unwrap();
+    let inside = cluster.query::<String>(1, &["ADMIN", "MEMBERS"]).unwrap();
     assert_eq!(inside.lines().count(), 3, "{inside}");
     let leaders = usize::from(selected::capabilities().leader);
     assert_eq!(inside.matches(", leads").count(), leaders, "{inside}");
-    if can_change_members("what_an_operator_gets_wrong_is_answered_with_what_to_do, of members") {
+    if can_change_members("admin_invalid_request_error_names_remedy, of members") {
         assert!(refused(&["promote", "9"]).contains("node 9 is no member; add it first"));
         let leader = cluster.leader();
         cluster.admin(1, &["transfer", &(leader % 3 + 1).to_string()]).unwrap();

@@ -7,10 +7,10 @@ use tempfile::NamedTempFile;
 use tests::ports::free_ports;
 use tests::selected;
 
-use crate::console::told;
-use crate::processes::{Cluster, MEMBERS, PATIENCE, answer_of, wait_for};
+use crate::console::wait_for_log_line;
+use crate::processes::{Cluster, MEMBERS, TIMEOUT, output_of, wait_for};
 
-/// What a member answers; `None` if it does not.
+/// Returns a member's HTTP response to a GET of `path`, or `None` if the request fails.
 fn get(cluster: &Cluster, id: u64, path: &str) -> Option<String> {
     get_with(cluster, id, path, "")
 }
@@ -19,18 +19,18 @@ fn get_with(cluster: &Cluster, id: u64, path: &str, header: &str) -> Option<Stri
     get_at(cluster.session_port(id), path, header)
 }
 
-/// What the status page at this port answers.
+/// Returns the HTTP response to a GET of `path` on `port`, or `None` if the request fails.
 pub(crate) fn get_at(port: u16, path: &str, header: &str) -> Option<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n").as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    Some(answer)
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).ok()?;
+    Some(reply)
 }
 
 #[test]
-fn each_member_shows_its_status_and_the_missing_members() {
+fn status_page_with_killed_members_reports_them() {
     let mut cluster = Cluster::start_with(&["--http", "{sessions}"]);
     for id in MEMBERS {
         for (path, part) in [
@@ -38,64 +38,66 @@ fn each_member_shows_its_status_and_the_missing_members() {
             ("/health", "\nok"),
             ("/metrics", "\nquorate_commit_index{cluster=\"kv\""),
         ] {
-            let answer = get(&cluster, id, path).expect("it answers");
-            assert!(answer.starts_with("HTTP/1.1 200 ") && answer.contains(part), "{path}: {answer}");
+            let reply = get(&cluster, id, path).expect("a response arrives");
+            assert!(reply.starts_with("HTTP/1.1 200 ") && reply.contains(part), "{path}: {reply}");
         }
-        wait_for("readiness", || get(&cluster, id, "/ready").filter(|answer| answer.contains(" 200 ")));
+        wait_for("readiness", || get(&cluster, id, "/ready").filter(|reply| reply.contains(" 200 ")));
         wait_for("health", || {
             get(&cluster, id, "/status.json").filter(|it| it.contains("\"state\":\"healthy\""))
         });
     }
     let asked = cluster.leader();
-    let gone = MEMBERS.into_iter().find(|id| *id != asked).expect("there are three");
+    let gone = MEMBERS.into_iter().find(|id| *id != asked).expect("the cluster has 3 members");
     cluster.kill(gone);
     let is_missed = |status: &String| {
-        let mends = !selected::capabilities().leader || status.contains(&format!(" remove {gone}\""));
-        status.contains("\"state\":\"degraded\"") && status.contains("\"connection\":\"closed\"") && mends
+        let has_remedy = !selected::capabilities().leader || status.contains(&format!(" remove {gone}\""));
+        status.contains("\"state\":\"degraded\"")
+            && status.contains("\"connection\":\"closed\"")
+            && has_remedy
     };
     wait_for("the page to name the missing member", || {
         get(&cluster, asked, "/status.json").filter(is_missed)
     });
 
-    let last = MEMBERS.into_iter().find(|id| ![asked, gone].contains(id)).expect("there are three");
+    let last = MEMBERS.into_iter().find(|id| ![asked, gone].contains(id)).expect("the cluster has 3 members");
     cluster.kill(last);
     let reason = if selected::capabilities().leader { "majority" } else { "" };
-    let is_unready = |answer: &String| answer.contains(" 503 ") && answer.contains(reason);
+    let is_unready = |reply: &String| reply.contains(" 503 ") && reply.contains(reason);
     wait_for("a member alone to be unready", || get(&cluster, asked, "/ready").filter(is_unready));
-    assert!(get(&cluster, asked, "/health").expect("it answers").contains(" 200 "), "it runs");
+    assert!(get(&cluster, asked, "/health").expect("a response arrives").contains(" 200 "), "it runs");
 }
 
 #[test]
-fn its_readers_need_a_password_if_clients_do() {
+fn status_page_with_client_password_requires_it() {
     let options = ["--requirepass", "sesame", "--adminpass", "open", "--http", "{sessions}"];
-    let cluster = Cluster::assembled(&options);
+    let cluster = Cluster::unstarted(&options);
     let visit = || {
-        assert!(get(&cluster, 1, "/health").expect("it answers").ends_with("\r\n\r\nok\n"));
+        assert!(get(&cluster, 1, "/health").expect("a response arrives").ends_with("\r\n\r\nok\n"));
         for (password, code) in [("", " 401 "), ("guess", " 401 "), ("sesame", " 200 "), ("open", " 200 ")] {
             let header = format!("Authorization: Bearer {password}\r\n");
-            let answer = get_with(&cluster, 1, "/metrics", &header).expect("it answers");
-            assert!(answer.contains(code), "{password}: {answer}");
+            let reply = get_with(&cluster, 1, "/metrics", &header).expect("a response arrives");
+            assert!(reply.contains(code), "{password}: {reply}");
         }
     };
-    told(&cluster, &mut cluster.command(1), "gave a wrong password", visit);
+    wait_for_log_line(&cluster, &mut cluster.command(1), "gave a wrong password", visit);
 }
 
 #[test]
-fn an_open_page_is_reported_and_refused_if_clients_need_a_secret() {
-    let cluster = Cluster::assembled(&[]);
+fn open_status_page_causes_warning_or_prevents_start() {
+    let cluster = Cluster::unstarted(&[]);
     let [port, clients] = free_ports();
     let open = ["--http", &format!("0.0.0.0:{port}")];
-    let line = told(&cluster, cluster.command(1).args(open), "can read it", || ());
+    let line = wait_for_log_line(&cluster, cluster.command(1).args(open), "can read it", || ());
     assert!(
         line.starts_with("kv: node 1: the status page at") && line.ends_with("set --requirepass-file"),
         "{line}"
     );
 
     let mut secret = NamedTempFile::new().expect("a file for the test");
-    secret.write_all(b"0123456789abcdef").expect("it can be written");
+    secret.write_all(b"0123456789abcdef").expect("the file is writable");
     let mut command = cluster.command(1);
     command.args(open).args(["--client-listen", &format!("127.0.0.1:{clients}")]);
     command.arg("--client-secret-file").arg(secret.path());
-    let refused = answer_of(&mut command).expect_err("it does not start");
+    let refused = output_of(&mut command).expect_err("the member fails to start");
     assert!(refused.contains(&format!("0.0.0.0:{port} would be open")), "{refused}");
 }

@@ -1,47 +1,47 @@
-//! A member is stopped by SIGSTOP: its system accepts data until its buffers are full, and nothing is
-//! answered. It costs the others only a bounded queue.
+//! A member is paused with SIGSTOP. Its kernel accepts data until the socket buffers are full, and the member never responds. The queues of
+//! the other members must stay bounded.
 
 use std::fs;
 
 use crate::processes::{Cluster, MEMBERS, command};
 
-/// One write, on which all of these end up: so what a member holds is queues and caches, not data.
+/// Size of each value. All writes go to the same key, so a member's memory consists of queues and caches.
 const VALUE_BYTES: usize = 512 << 10;
-/// As much as fills the caches (64 MiB of recent entries).
+/// Number of writes that fill the cache of recent entries (64 MiB).
 const WARM_UP: usize = 160;
-/// Written while a member is stopped: far more than may wait for it.
+/// Number of writes while a member is paused. Far more than its queue may hold.
 const WRITES: usize = 600;
-/// What may wait for one peer in the lane of entries (64 MiB), and as much again for what an allocator keeps.
+/// The limit of a peer's queue of entries (64 MiB), plus 64 MiB for memory that the allocator retains.
 const GROWTH_KIB_MAX: u64 = 128 << 10;
 
-/// What a member holds in memory; `None` where the system does not tell.
+/// Returns the resident memory of a member in KiB, or `None` on a system without `/proc`.
 pub(crate) fn resident_kib(cluster: &Cluster, id: u64) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.process(id))).ok()?;
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(id))).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.trim().trim_end_matches(" kB").parse().ok()
 }
 
 fn write(cluster: &Cluster, at: u64, count: usize) {
-    let mut connection = cluster.connect(at).expect("it serves");
+    let mut connection = cluster.connect(at).expect("the member accepts connections");
     let value = "v".repeat(VALUE_BYTES);
     for _ in 0..count {
-        let answer: redis::RedisResult<String> = command(&["SET", "k", &value]).query(&mut connection);
-        assert_eq!(answer.as_deref(), Ok("OK"), "two of three are a majority");
+        let reply: redis::RedisResult<String> = command(&["SET", "k", &value]).query(&mut connection);
+        assert_eq!(reply.as_deref(), Ok("OK"), "two of three are a majority");
     }
 }
 
 #[test]
-fn a_stopped_member_costs_the_others_a_bounded_queue() {
+fn paused_member_keeps_peer_memory_bounded() {
     let cluster = Cluster::start();
     if resident_kib(&cluster, 1).is_none() {
-        println!("skipped: this system does not tell what a process holds in memory");
+        println!("skipped: this system does not report the memory of a process");
         return;
     }
     let leader = cluster.leader();
     let stopped = leader % 3 + 1;
     write(&cluster, leader, WARM_UP);
     let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != stopped).collect();
-    let held = |id: &u64| resident_kib(&cluster, *id).expect("it told before");
+    let held = |id: &u64| resident_kib(&cluster, *id).expect("/proc is readable");
     let before: Vec<u64> = others.iter().map(held).collect();
     cluster.signal(stopped, "-STOP");
     let mut most = before.clone();

@@ -1,14 +1,14 @@
-//! MULTI, EXEC, WATCH and SCAN: against the original, and what only several members can get wrong.
+//! MULTI, EXEC, WATCH and SCAN: compared with redis-server, and spread over several members.
 
 use std::collections::BTreeSet;
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use crate::differential::{Original, Wire, encode, words};
+use crate::differential::{RawConnection, RedisServer, encode, words};
 use crate::processes::{Cluster, MEMBERS, command};
 
-/// Each line is said by the first or the second of two connections. At `0` both are idle for so many milliseconds, and a lock ends. The
-/// lock that is watched before it ends lasts long, because a busy machine may delay the `WATCH`.
+/// Each line has the number of a connection (1 or 2) and its command. A line with 0 is a sleep in milliseconds, during which the key `lock`
+/// expires. The second `lock` has a long TTL, because WATCH must come before its expiry even on a busy machine.
 const SCRIPT: &str = "
 1 EXEC
 1 DISCARD
@@ -136,11 +136,11 @@ const SCRIPT: &str = "
 ";
 
 #[test]
-fn each_is_answered_as_redis_answers_it() {
-    let Some(original) = Original::start() else { return };
+fn transactions_and_scan_reply_as_in_redis() {
+    let Some(redis_server) = RedisServer::start() else { return };
     let cluster = Cluster::start();
-    let mut redis = [(); 2].map(|()| Wire::connect(original.port));
-    let mut ours = [1, 2].map(|id| Wire::connect(cluster.client_port(id)));
+    let mut redis = [(); 2].map(|()| RawConnection::connect(redis_server.port));
+    let mut ours = [1, 2].map(|id| RawConnection::connect(cluster.client_port(id)));
     for (number, line) in SCRIPT.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
         let (by, line) = line.split_once(' ').expect("a connection and its command");
         if by == "0" {
@@ -149,10 +149,10 @@ fn each_is_answered_as_redis_answers_it() {
         }
         let by = usize::from(by == "2");
         let bytes = encode(&words(line));
-        let (ours, redis) = (ours[by].ask(&bytes), redis[by].ask(&bytes));
+        let (ours, redis) = (ours[by].query(&bytes), redis[by].query(&bytes));
         assert_eq!(ours, redis, "line {number}: {line}");
     }
-    // All at once: what is queued behind a watch waits for it.
+    // In a pipeline, the commands behind WATCH must wait for it.
     let pipelined = ["SET a 1", "WATCH a", "GET a", "MULTI", "INCR a", "PING", "EXEC", "GET a"];
     let bytes: Vec<u8> = pipelined.iter().flat_map(|line| encode(&words(line))).collect();
     assert_eq!(ours[0].exchange(&bytes), redis[0].exchange(&bytes));
@@ -163,12 +163,12 @@ fn each_is_answered_as_redis_answers_it() {
     assert_eq!(ours[1].exchange(&bytes), redis[1].exchange(&bytes));
 }
 
-/// Money moves between accounts, through all members at once; it must neither vanish nor appear.
+/// Clients of all members transfer money between 2 accounts concurrently. The sum must stay constant.
 #[test]
-fn transactions_are_all_or_nothing_and_nothing_comes_between() {
+fn concurrent_transactions_are_atomic_and_isolated() {
     const ROUNDS: u64 = 40;
     let cluster = Cluster::start();
-    assert_eq!(cluster.ask(1, &["MSET", "x", "1000", "y", "1000"]), Ok("OK".to_owned()));
+    assert_eq!(cluster.query(1, &["MSET", "x", "1000", "y", "1000"]), Ok("OK".to_owned()));
     scope(|threads| {
         for id in MEMBERS {
             let mut connection = cluster.connect(id).expect("all members serve");
@@ -178,7 +178,7 @@ fn transactions_are_all_or_nothing_and_nothing_comes_between() {
                     command(&["WATCH", "x", "y"]).exec(&mut connection).expect("a healthy cluster");
                     let (x, y): (i64, i64) =
                         command(&["MGET", "x", "y"]).query(&mut connection).expect("a healthy cluster");
-                    assert_eq!(x + y, 2000, "money was seen on its way");
+                    assert_eq!(x + y, 2000, "a read saw a partial transaction");
                     let (x, y) = (x - id.cast_signed(), y + id.cast_signed());
                     let mut transaction = redis::pipe();
                     transaction.atomic().cmd("SET").arg("x").arg(x).cmd("SET").arg("y").arg(y);
@@ -189,12 +189,12 @@ fn transactions_are_all_or_nothing_and_nothing_comes_between() {
             });
         }
     });
-    let (x, y): (u64, u64) = cluster.ask(2, &["MGET", "x", "y"]).expect("a healthy cluster");
+    let (x, y): (u64, u64) = cluster.query(2, &["MGET", "x", "y"]).expect("a healthy cluster");
     assert_eq!((x, y), (1000 - 6 * ROUNDS, 1000 + 6 * ROUNDS), "a change was lost");
 }
 
 #[test]
-fn a_scan_continues_through_another_member() {
+fn scan_across_members_returns_every_key_once() {
     let cluster = Cluster::start();
     let mut fill = redis::pipe();
     let names: BTreeSet<String> = (0..500).map(|number| format!("key-{number}")).collect();
@@ -202,15 +202,15 @@ fn a_scan_continues_through_another_member() {
         fill.cmd("SET").arg(name).arg(1).ignore();
     }
     fill.exec(&mut cluster.connect(1).expect("all members serve")).expect("a healthy cluster");
-    let (mut cursor, mut seen, mut turn) = (String::from("0"), Vec::new(), 0);
+    let (mut cursor, mut seen, mut number) = (String::from("0"), Vec::new(), 0);
     loop {
-        let member = MEMBERS[turn % MEMBERS.len()];
-        let page = cluster.ask(member, &["SCAN", &cursor, "COUNT", "37"]);
+        let member = MEMBERS[number % MEMBERS.len()];
+        let page = cluster.query(member, &["SCAN", &cursor, "COUNT", "37"]);
         let (next, keys): (String, Vec<String>) = page.expect("a healthy cluster");
         assert!(keys.len() < 100, "a page of {} keys, asked for 37", keys.len());
-        // Some clients keep a cursor as a number with a point, which has 53 bits.
+        // Some clients store a cursor as a floating-point number, which has 53 bits.
         assert!(next.parse::<u64>().is_ok_and(|next| next < 1 << 53), "cursor {next}");
-        (cursor, turn) = (next, turn + 1);
+        (cursor, number) = (next, number + 1);
         seen.extend(keys);
         if cursor == "0" {
             break;

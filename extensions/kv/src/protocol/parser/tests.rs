@@ -1,10 +1,10 @@
-//! What the parser makes of bytes, whole, in pieces, and broken.
+//! Tests of the parser with complete, fragmented and malformed input.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{HEAD_BYTES_MAX, LINE_BYTES_MAX, Parser};
+use super::{HEADER_BYTES_MAX, LINE_BYTES_MAX, Parser};
 
-/// What becomes of bytes that arrive all at once: the commands in them, and the error behind them if there is one.
+/// Parses `bytes` in a single piece. Returns the commands, and the error that follows them, if any.
 fn parse(bytes: &[u8]) -> (Vec<Vec<Bytes>>, Option<String>) {
     parse_in_pieces(bytes, bytes.len().max(1))
 }
@@ -26,7 +26,7 @@ fn parse_in_pieces(bytes: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<Strin
 }
 
 #[test]
-fn commands_are_the_same_in_whatever_pieces_they_arrive() {
+fn parse_fragmented_input_yields_same_commands() {
     let bytes = b"*2\r\n$3\r\nGET\r\n$5\r\na\r\nbc\r\nPING\r\n\r\n*0\r\n*-1\r\n*1\r\n$0\r\n\r\nset k 'a b'\r\n*1\r\n$1\r\nx\r\n";
     let expected: Vec<Vec<&[u8]>> =
         vec![vec![b"GET", b"a\r\nbc"], vec![b"PING"], vec![b""], vec![b"set", b"k", b"a b"], vec![b"x"]];
@@ -38,10 +38,10 @@ fn commands_are_the_same_in_whatever_pieces_they_arrive() {
 }
 
 #[test]
-fn what_is_not_the_protocol_is_named() {
+fn parse_malformed_input_names_the_error() {
     let long_line = "x".repeat(LINE_BYTES_MAX);
-    let long_head = format!("*{}", "1".repeat(HEAD_BYTES_MAX));
-    let long_length = format!("*1\r\n${}", "1".repeat(HEAD_BYTES_MAX));
+    let long_head = format!("*{}", "1".repeat(HEADER_BYTES_MAX));
+    let long_length = format!("*1\r\n${}", "1".repeat(HEADER_BYTES_MAX));
     let table: [(&str, &str); 13] = [
         ("*x\r\n", "invalid multibulk length"),
         ("*1048577\r\n", "invalid multibulk length"),
@@ -65,7 +65,7 @@ fn what_is_not_the_protocol_is_named() {
 }
 
 #[test]
-fn a_command_beyond_the_limit_is_refused_before_it_is_stored() {
+fn parse_oversized_command_fails_before_buffering() {
     let limited = "ERR Protocol error: a command is limited to 1048576 bytes (--request-bytes-max)";
     let (_, error) = parse(b"*2\r\n$3\r\nGET\r\n$999999999999\r\n");
     assert_eq!(error.as_deref(), Some("ERR Protocol error: invalid bulk length"));
@@ -79,27 +79,29 @@ fn a_command_beyond_the_limit_is_refused_before_it_is_stored() {
 }
 
 #[test]
-fn before_its_password_a_client_may_send_little() {
-    let strangers = |bytes: &[u8]| {
-        let mut parser = Parser { is_for_strangers: true, ..Parser::new(1 << 20) };
+fn parse_unauthenticated_applies_stricter_limits() {
+    let unauthenticated = |bytes: &[u8]| {
+        let mut parser = Parser { is_unauthenticated: true, ..Parser::new(1 << 20) };
         parser.next(&mut BytesMut::from(bytes), &mut Vec::new()).map_err(|error| error.to_string())
     };
     let string = |bytes: usize| format!("*1\r\n${bytes}\r\n{}\r\n", "x".repeat(bytes));
-    assert_eq!(strangers(b"*10\r\n"), Ok(false));
-    assert!(strangers(b"*11\r\n").is_err_and(|error| error.ends_with("unauthenticated multibulk length")));
-    assert_eq!(strangers(string(16 << 10).as_bytes()), Ok(true));
+    assert_eq!(unauthenticated(b"*10\r\n"), Ok(false));
+    assert!(
+        unauthenticated(b"*11\r\n").is_err_and(|error| error.ends_with("unauthenticated multibulk length"))
+    );
+    assert_eq!(unauthenticated(string(16 << 10).as_bytes()), Ok(true));
     for too_long in [string((16 << 10) + 1).as_bytes(), b"*1\r\n$16385\r\n"] {
-        assert!(strangers(too_long).is_err_and(|error| error.ends_with("unauthenticated bulk length")));
+        assert!(unauthenticated(too_long).is_err_and(|error| error.ends_with("unauthenticated bulk length")));
     }
     let strings = |count: usize| format!("*10\r\n{}", &string(16_000)[4..].repeat(count));
-    assert_eq!(strangers(strings(4).as_bytes()), Ok(false));
-    let too_much = strangers(strings(5).as_bytes());
+    assert_eq!(unauthenticated(strings(4).as_bytes()), Ok(false));
+    let too_much = unauthenticated(strings(5).as_bytes());
     assert!(too_much.is_err_and(|error| error.ends_with("unauthenticated command length")));
 }
 
 #[test]
-fn no_bytes_make_it_panic() {
-    // A fixed sequence of pseudo-random bytes, drawn from those that mean something.
+fn parse_random_bytes_never_panics() {
+    // A deterministic pseudo-random sequence of bytes that are significant in RESP.
     let alphabet = b"*$:-+0123 9\r\n\"'\\xGETset";
     let mut state = 1_u64;
     let mut next = || {

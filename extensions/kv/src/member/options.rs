@@ -1,0 +1,81 @@
+//! [`MemberOptions`]: the command-line options that configure a member's node, log and ports.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use quorate::{FileLogOptions, NodeConfig, RecoveryMode};
+
+use crate::member::client_port::ClientSecrets;
+use crate::protocol::limits::Limits;
+use crate::server::passwords::PasswordOptions;
+use crate::units::milliseconds;
+
+/// The engines that are compiled in.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(crate) enum EngineChoice {
+    #[cfg(feature = "__raft")]
+    Raft,
+    #[cfg(feature = "__multi-paxos")]
+    MultiPaxos,
+    #[cfg(feature = "__paxos")]
+    Paxos,
+}
+
+/// The options that apply to every member, whether it runs alone or in a 3-node process.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct MemberOptions {
+    /// The consensus engine. By default the default engine of the enabled features.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub engine: Option<EngineChoice>,
+    /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock drift between any 2 members, in parts per
+    /// million; 1000 is ample. The same on every member. Without this option, such a query contacts a majority.
+    #[arg(long, value_name = "PPM", requires = "engine")]
+    pub lease_drift_ppm: Option<u32>,
+    /// The cluster's name. Nodes of different clusters reject each other.
+    #[arg(long, default_value = "kv", value_name = "NAME")]
+    pub cluster: String,
+    /// The maximum election timeout. The minimum is half of it. The same on every member.
+    #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
+    pub election_timeout_ms: u64,
+    /// Quarantines a damaged log and rejoins the cluster. The member does not vote until it has been readmitted and has caught up. Without this
+    /// option, a member with a damaged log does not start.
+    #[arg(long, alias = "quarantine")]
+    pub rejoin_if_damaged: bool,
+    /// Confirms that the data directory was copied or moved here, that it has the member's newest state, and that the original will never be
+    /// used again. Not for a backup if the member has run since: the backup lacks its later votes and acknowledgements.
+    #[arg(long, alias = "moved", conflicts_with = "rejoin_if_damaged")]
+    pub accept_moved_data: bool,
+    #[command(flatten)]
+    pub passwords: PasswordOptions,
+    #[command(flatten)]
+    pub client_secrets: ClientSecrets,
+    #[command(flatten)]
+    pub limits: Limits,
+}
+
+impl MemberOptions {
+    /// Returns the configuration of the log.
+    pub(crate) fn log_options(&self) -> FileLogOptions {
+        let confirmed = match (self.rejoin_if_damaged, self.accept_moved_data) {
+            (true, _) => RecoveryMode::Quarantine,
+            (_, true) => RecoveryMode::AcceptMoved,
+            _ => RecoveryMode::Strict,
+        };
+        FileLogOptions { confirmed, ..FileLogOptions::default() }
+    }
+
+    /// Returns the configuration of the node. The request deadline is longer than an election.
+    pub(crate) fn node_config(&self) -> NodeConfig {
+        let election_timeout_max = Duration::from_millis(self.election_timeout_ms);
+        let default = NodeConfig::default();
+        let request_deadline = default.request_deadline.max(election_timeout_max * 5 / 2);
+        default
+            .election_timeout_max(election_timeout_max)
+            .election_timeout_min(election_timeout_max / 2)
+            .request_deadline(request_deadline)
+    }
+}
+
+fn election_timeout(text: &str) -> Result<u64, String> {
+    milliseconds(text, 400..=600_000)
+}

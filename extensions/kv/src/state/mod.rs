@@ -1,0 +1,13 @@
+//! The replicated state machine: [`store::Store`], its commands and its snapshots.
+//!
+//! `benches/snapshot` includes these files by path. So they import each other through `super`, and import nothing else from this crate.
+
+pub mod command;
+mod expiry;
+pub(crate) mod glob;
+pub(crate) mod integer;
+pub(crate) mod keyspace;
+mod snapshot;
+pub mod store;
+#[cfg(test)]
+mod tests;
