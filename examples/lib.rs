@@ -1,18 +1,19 @@
-//! Programs to start from. `cargo run --example NAME` runs one.
+//! Programs to start from. `cargo run --example NAME` runs an example.
 //!
 //! | name | shows |
 //! |---|---|
-//! | `counter` | three nodes in one process |
-//! | `counter_tcp` | the same over TCP, with logs in files, through a restart |
-//! | `tenants` | a group for each tenant, on three hosts with one folder and one port for clients each |
-//! | `registers` | a value per key, agreed on without a log |
-//! | `leader_job` | a job that only the leader runs, with a number that fences off a deposed one |
-//! | `custom_storage` | a log storage of your own, and the suite that proves it |
-//! | `custom_transport` | a transport of your own, over Unix sockets, and its suite |
-//! | `simulate` | a search for faults in simulated clusters |
-//! | `incident` | what happened in a cluster, drawn from the log lines of its nodes |
-//! | `kv` | a served key-value store that speaks the Redis protocol |
+//! | `counter` | 3 nodes in a single process |
+//! | `counter_tcp` | a counter over TCP, with logs in files, through a restart |
+//! | `key_value` | a complete service: members in separate processes, and an exactly-once client |
+//! | `tenants` | a group for each tenant, on 3 hosts that each have 1 directory and 1 port for clients |
+//! | `registers` | consensus on a value per key, without a log |
+//! | `leader_job` | a job that only the leader runs, with a fencing token |
+//! | `custom_storage` | a custom log storage, and its conformance suite |
+//! | `custom_transport` | a custom transport over Unix sockets, and its conformance suite |
+//! | `simulate` | a search for bugs in simulated clusters |
+//! | `incident` | a timeline of a cluster, drawn from the logs of its nodes |
+//! | `kv` | runs `extensions/kv`, a key-value store for Redis clients |
 //!
-//! Two are packages of their own, for what they need besides: `cargo run -p http-service` is a service with an HTTP interface,
-//! `cargo run -p disk-state` one whose state is in a database on disk.
-//! Those of locks, elections and leases are in `extensions/coordination/examples`.
+//! 3 examples are separate packages, because they have additional dependencies. `cargo run -p http-service` is a service with an HTTP
+//! interface, `cargo run -p disk-state` keeps its state in a database on disk, and `cargo run -p bank` runs transactions across partitions.
+//! The examples of locks, elections and leases are in `extensions/coordination/examples`.

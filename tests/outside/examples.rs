@@ -1,45 +1,87 @@
-//! The counters of `examples/` count, most of them to 42, on the engine of the features this test was built with.
+//! Runs the programs of `examples/`, built with the features of this test, and checks their output.
 
 use std::process::Command;
 
 use quorate::{DefaultEngine, Engine};
 use tests::programs;
 
-/// Runs an example: what it prints.
-fn printed(example: &str) -> String {
+/// Runs an example to completion, and returns its standard output.
+fn stdout_of(example: &str) -> String {
     let program = programs::example(example);
     let output = Command::new(program).current_dir(tests::root()).output().expect("the example runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs an example that says which engine it is on, and asserts that it is this test's: its last line.
+/// Runs an example, asserts that its first line names the default engine, and returns its last line.
 fn last_line(example: &str) -> String {
-    let printed = printed(example);
+    let stdout = stdout_of(example);
     let engine = format!("engine {}", DefaultEngine::NAME);
     println!("{engine}");
-    assert_eq!(printed.lines().next(), Some(engine.as_str()));
-    printed.lines().last().unwrap_or_default().to_owned()
+    assert_eq!(stdout.lines().next(), Some(engine.as_str()));
+    stdout.lines().last().unwrap_or_default().to_owned()
 }
 
 #[test]
-fn in_one_process() {
+fn counter_in_one_process_reads_42() {
     assert_eq!(last_line("counter"), "c reads 42");
 }
 
 #[cfg(all(feature = "tcp", feature = "file"))]
 #[test]
-fn over_tcp_in_files_and_after_a_restart() {
+fn counter_tcp_after_restart_reads_42() {
     assert_eq!(last_line("counter_tcp"), "after a restart node 3 reads 42");
 }
 
 #[test]
-fn on_a_storage_of_ones_own() {
+fn counter_on_custom_storage_reads_42() {
     assert_eq!(last_line("custom_storage"), "42");
 }
 
 #[cfg(all(feature = "paxos", feature = "tcp", feature = "file"))]
 #[test]
-fn in_registers_without_a_log() {
-    assert_eq!(printed("registers").lines().last(), Some("and then 31"));
+fn registers_with_killed_process_count_to_31() {
+    assert_eq!(stdout_of("registers").lines().last(), Some("and then 31"));
+}
+
+#[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
+#[test]
+fn key_value_with_killed_member_keeps_serving() {
+    use tests::ports::free_ports;
+    use tests::process::Process;
+
+    let (program, directory) =
+        (programs::example("key_value"), tempfile::tempdir().expect("a temporary directory"));
+    let [peers, endpoints] =
+        [(); 2].map(|()| free_ports::<3>().map(|port| format!("127.0.0.1:{port}")).join(","));
+    let command = |arguments: &str| {
+        let mut command = Command::new(&program);
+        command.args(["--endpoints", &endpoints]).args(arguments.split(' '));
+        command
+    };
+    let member = |id: u64| {
+        let mut member = command(&format!("member {id} --peers {peers} --data"));
+        member.arg(directory.path().join(id.to_string()));
+        member
+    };
+    let run = |mut command: Command| {
+        let output = command.output().expect("the example runs");
+        let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    };
+    let request = |arguments: &str| run(command(arguments));
+
+    assert_eq!(run(member(4)), Err("error: there is no member 4; choose an ID from 1 to 3".into()));
+
+    // The client retries until the members have started and can commit.
+    let [first, _second, _third] = [1, 2, 3].map(|id| Process::start(&mut member(id)));
+    assert_eq!(request("put color red"), Ok("OK".into()));
+    assert_eq!(request("get color"), Ok("red".into()));
+    assert_eq!(request("compare-and-set color blue"), Err("error: not set: the value is \"red\"".into()));
+    assert_eq!(request("compare-and-set color blue --expected red"), Ok("OK".into()));
+
+    drop(first); // SIGKILL
+    assert_eq!(request("get color"), Ok("blue".into()));
+    assert_eq!(request("delete color"), Ok("OK".into()));
+    assert_eq!(request("get color"), Err("error: the key \"color\" does not exist".into()));
 }

@@ -1,0 +1,241 @@
+//! A replicated key-value service: a state machine, a durable log, TCP between the members, and an exactly-once client.
+//!
+//! Start 3 members, each in its own terminal:
+//!
+//! ```text
+//! cargo run --example key_value -- member 1 --data /tmp/key-value-1
+//! cargo run --example key_value -- member 2 --data /tmp/key-value-2
+//! cargo run --example key_value -- member 3 --data /tmp/key-value-3
+//! ```
+//!
+//! Send requests from a fourth terminal. The requests succeed as long as 2 of the 3 members run.
+//!
+//! ```text
+//! cargo run --example key_value -- put color red
+//! cargo run --example key_value -- compare-and-set color blue --expected red
+//! cargo run --example key_value -- get color
+//! cargo run --example key_value -- delete color
+//! ```
+//!
+//! On several machines, pass the same `--peers` to every member, and the same `--endpoints` to every member and client.
+//! This example authenticates nobody. `docs/deployment.md` and `docs/clients.md` show how to secure both ports.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use quorate::{
+    ApplyContext, Client, ClientConfig, ClientListenerConfig, FileLog, Node, Queryable, Remote, StateMachine,
+    Tcp, snapshot_with_serde,
+};
+use serde::{Deserialize, Serialize};
+use tokio::signal::ctrl_c;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The name of the cluster. A member rejects peers, clients and data directories of a cluster with another name.
+const CLUSTER: &str = "key-value";
+
+/// The replicated state. Every member has a copy, and applies the same commands to it in the same order.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Store(BTreeMap<String, String>);
+
+/// A write. Commands are stored in the log, so add new variants at the end and leave the existing variants unchanged.
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Put { key: String, value: String },
+    Delete { key: String },
+    CompareAndSet { key: String, expected: Option<String>, value: String },
+}
+
+/// The result of a [`Command`].
+#[derive(Serialize, Deserialize)]
+enum Response {
+    Applied,
+    /// The comparison of a compare-and-set failed, and the store is unchanged. `actual` is `None` if the key does not exist.
+    Mismatch {
+        actual: Option<String>,
+    },
+}
+
+impl StateMachine for Store {
+    type Command = Command;
+    type Response = Response;
+
+    // Runs on every member, and again when a restarted member replays its log. So `apply` must be deterministic: no clock, no
+    // randomness, no I/O.
+    fn apply(&mut self, _at: ApplyContext, command: Command) -> Response {
+        match command {
+            Command::Put { key, value } => self.0.insert(key, value),
+            Command::Delete { key } => self.0.remove(&key),
+            Command::CompareAndSet { key, expected, value } => {
+                let actual = self.0.get(&key);
+                if actual != expected.as_ref() {
+                    return Response::Mismatch { actual: actual.cloned() };
+                }
+                self.0.insert(key, value)
+            }
+        };
+        Response::Applied
+    }
+
+    // A snapshot is a serialized clone of the store. Snapshots let a node compact its log.
+    snapshot_with_serde!();
+}
+
+// Reads of remote clients. A query does not go through the log.
+impl Queryable for Store {
+    /// A key.
+    type Query = String;
+    /// The value of the key, if the key exists.
+    type Answer = Option<String>;
+
+    fn query(&self, key: String) -> Option<String> {
+        self.0.get(&key).cloned()
+    }
+}
+
+/// A replicated key-value service.
+#[derive(Parser)]
+struct Arguments {
+    /// The addresses at which the members accept clients, in the order of their IDs
+    #[arg(
+        long,
+        global = true,
+        value_delimiter = ',',
+        default_value = "127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203"
+    )]
+    endpoints: Vec<String>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Runs a member until Ctrl-C or SIGTERM
+    Member {
+        /// The position of this member in --peers and --endpoints, counted from 1
+        id: u64,
+        /// The directory for the log and the snapshots of this member
+        #[arg(long)]
+        data: PathBuf,
+        /// The addresses at which the members accept each other, in the order of their IDs
+        #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103")]
+        peers: Vec<String>,
+    },
+    /// Prints the value of a key
+    Get { key: String },
+    /// Sets the value of a key
+    Put { key: String, value: String },
+    /// Deletes a key
+    Delete { key: String },
+    /// Sets the value of a key if the key has the expected value
+    CompareAndSet {
+        key: String,
+        value: String,
+        /// The value that the key must have. Without this option, the key must not exist
+        #[arg(long)]
+        expected: Option<String>,
+    },
+}
+
+/// Runs the member `id` until the process receives a signal or the node fails.
+async fn run_member(
+    id: u64,
+    data: PathBuf,
+    peers: Vec<String>,
+    endpoints: Vec<String>,
+) -> Result<(), Box<dyn Error>> {
+    let count = peers.len();
+    if endpoints.len() != count {
+        return Err(format!(
+            "--peers has {count} addresses and --endpoints has {}; list every member in both",
+            endpoints.len()
+        )
+        .into());
+    }
+    let Some((_, endpoint)) = (1..).zip(endpoints).find(|(member, _)| *member == id) else {
+        return Err(format!("there is no member {id}; choose an ID from 1 to {count}").into());
+    };
+    let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
+    let mut terminate = signal(SignalKind::terminate())?;
+
+    // The first start bootstraps the cluster with these members. A later start recovers the store from the data directory.
+    // The features select the engine, Raft by default. A service should pin it with `.engine::<Raft>()`.
+    let node = Node::builder(CLUSTER, id, peers.iter().map(|(id, _)| *id), Store::default())
+        .storage(FileLog::open(data)?)
+        .transport(Tcp::bind(id, &peers).await?)
+        .start()?;
+    // The `ClientListener` accepts clients until it is dropped.
+    let _listener = ClientListenerConfig::default()
+        .open(&endpoint, node.clone())
+        .await
+        .map_err(|error| format!("cannot accept clients on {endpoint}: {error}; correct --endpoints"))?;
+    println!("member {id} accepts clients on {endpoint}");
+
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = ctrl_c() => {}
+        }
+    };
+    // After the signal, the node transfers leadership, finishes the requests in flight and closes its log.
+    Ok(node.run_until(stop).await?)
+}
+
+/// Returns a client that tries the other members when a member does not respond. A service creates its client once and keeps it.
+fn connect(endpoints: Vec<String>) -> Client<Store> {
+    let members = (1_u64..).zip(endpoints);
+    Client::with_config(Remote::members(CLUSTER, members), ClientConfig::default())
+}
+
+/// Prints the value of `key`. The read is linearizable: it sees every write that was acknowledged before.
+async fn get(client: Client<Store>, key: String) -> Result<(), Box<dyn Error>> {
+    let value = client.query(&key).await?.ok_or_else(|| format!("the key {key:?} does not exist"))?;
+    println!("{value}");
+    Ok(())
+}
+
+/// Executes `command` exactly once.
+///
+/// The client numbers its commands within a session, and the members respond to a retry with the stored response. Without that, the retry
+/// of a successful compare-and-set would report a mismatch.
+async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn Error>> {
+    // An error states whether the command may have been applied: see `quorate::Error::may_have_happened`.
+    let response = client.execute(&command).await?;
+    // If closing fails, the session expires later.
+    let _ = client.close().await;
+    match response {
+        Response::Applied => println!("OK"),
+        Response::Mismatch { actual: Some(actual) } => {
+            return Err(format!("not set: the value is {actual:?}").into());
+        }
+        Response::Mismatch { actual: None } => return Err("not set: the key does not exist".into()),
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let Arguments { endpoints, action } = Arguments::parse();
+    let result = match action {
+        Action::Member { id, data, peers } => {
+            // The node logs elections, lost connections and warnings through `tracing`.
+            tracing_subscriber::fmt().with_writer(io::stderr).init();
+            run_member(id, data, peers, endpoints).await
+        }
+        Action::Get { key } => get(connect(endpoints), key).await,
+        Action::Put { key, value } => execute(connect(endpoints), Command::Put { key, value }).await,
+        Action::Delete { key } => execute(connect(endpoints), Command::Delete { key }).await,
+        Action::CompareAndSet { key, value, expected } => {
+            execute(connect(endpoints), Command::CompareAndSet { key, expected, value }).await
+        }
+    };
+    if let Err(error) = result {
+        eprintln!("error: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
