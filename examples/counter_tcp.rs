@@ -1,8 +1,7 @@
-//! The counter over TCP with its log in files: two more calls on the builder. All nodes stop and start again, and the
-//! count is still there.
+//! A replicated counter with TCP and a log in files, which takes 2 more calls on the builder. The count survives a restart of all nodes.
 //!
-//! Here the three nodes share a process and the system chooses their ports. A service runs one node on each machine,
-//! with `Tcp::bind(me, &peers)` and one list of addresses for all.
+//! Here the 3 nodes share a process, and the system chooses their ports. A service runs a node on each machine, with
+//! `Tcp::bind(me, &peers)` and the same list of addresses everywhere. `key_value.rs` does that.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -26,7 +25,7 @@ impl StateMachine for Counter {
     snapshot_with_serde!(nonblocking);
 }
 
-async fn start(folder: &Path) -> Result<Vec<Node<Counter>>, Box<dyn Error>> {
+async fn start(directory: &Path) -> Result<Vec<Node<Counter>>, Box<dyn Error>> {
     let mut listeners = BTreeMap::new();
     for id in 1..=3 {
         listeners.insert(id, Tcp::listen("127.0.0.1:0").await?);
@@ -35,7 +34,7 @@ async fn start(folder: &Path) -> Result<Vec<Node<Counter>>, Box<dyn Error>> {
     let mut nodes = Vec::new();
     for (id, listener) in listeners {
         let node = Node::builder("counter", id, 1..=3, Counter::default())
-            .storage(FileLog::open(folder.join(format!("node-{id}")))?)
+            .storage(FileLog::open(directory.join(format!("node-{id}")))?)
             .transport(listener.with_peers(id, &peers))
             .start()?;
         nodes.push(node);
@@ -45,8 +44,8 @@ async fn start(folder: &Path) -> Result<Vec<Node<Counter>>, Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let nodes = start(folder.path()).await?;
+    let directory = tempfile::tempdir()?;
+    let nodes = start(directory.path()).await?;
     println!("engine {}", nodes[0].status().engine);
     println!("node 1 adds 2: {}", nodes[0].propose(2).await?);
     println!("node 2 adds 40: {}", nodes[1].propose(40).await?);
@@ -54,7 +53,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for node in &nodes {
         node.shutdown().await;
     }
-    let nodes = start(folder.path()).await?;
+    let nodes = start(directory.path()).await?;
     println!("after a restart node 3 reads {}", nodes[2].read(|counter| counter.0).await?);
     Ok(())
 }

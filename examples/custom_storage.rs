@@ -1,5 +1,7 @@
-//! A durable log of one's own, and three nodes on it: a file with a line of JSON per batch, appended and synced, and read
-//! again at the next start. A last line that a crash left torn is no JSON, and is cut. One call proves it: see the end.
+//! A custom durable log, and 3 nodes that use it. The test at the end runs the conformance suite on the log.
+//!
+//! The log is a file with a line of JSON for each batch. A write appends and syncs a line, and a start replays all lines. A last line that
+//! a crash has torn is invalid JSON, and is truncated.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -24,7 +26,7 @@ struct OneFile(PathBuf, Mutex<Contents>);
 #[derive(Default)]
 struct Contents {
     file: Option<File>,
-    outline: LogSummary,
+    summary: LogSummary,
     entries: BTreeMap<Index, Entry>,
 }
 
@@ -44,13 +46,13 @@ impl Contents {
         file.sync_all()
     }
     fn replay(&mut self, op: Op) {
-        self.outline.replay(&op);
+        self.summary.replay(&op);
         match op {
-            Op::Put(entry) if entry.index > self.outline.compacted => {
+            Op::Put(entry) if entry.index > self.summary.compacted => {
                 drop(self.entries.insert(entry.index, entry));
             }
             Op::TruncateFrom(from) => drop(self.entries.split_off(&from)),
-            Op::Compact { .. } => self.entries = self.entries.split_off(&self.outline.compacted.next()),
+            Op::Compact { .. } => self.entries = self.entries.split_off(&self.summary.compacted.next()),
             _ => {}
         }
     }
@@ -60,12 +62,12 @@ impl Contents {
         file.read_to_end(&mut text)?;
         let (mut kept, mut found) = (0, None::<(String, u64)>);
         for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
-            let goes_on = line.len() as u64 + kept < text.len() as u64;
+            let has_successor = line.len() as u64 + kept < text.len() as u64;
             match serde_json::from_slice::<Vec<Row>>(line) {
                 _ if found.is_none() => found = Some(serde_json::from_slice(line)?),
                 Ok(rows) => rows.into_iter().filter_map(op).for_each(|op| self.replay(op)),
-                // More was written behind it, so it was acknowledged: this is damage.
-                Err(error) if goes_on => return Err(error.into()),
+                // A later line exists, so this line was acknowledged. It is corrupt, not torn.
+                Err(error) if has_successor => return Err(error.into()),
                 Err(_) => break,
             }
             kept += line.len() as u64;
@@ -79,17 +81,17 @@ impl Contents {
     }
 }
 
-/// One change: its kind, its numbers, its bytes.
+/// The serialized form of an [`Op`]: its kind, its numbers and its bytes.
 type Row = (u8, [u64; 3], Bytes);
 
 fn row(op: &Op) -> Row {
-    let place = |index: Index, at: Generation| [index.0, at.round, at.node.0];
+    let position = |index: Index, at: Generation| [index.0, at.round, at.node.0];
     match op {
         Op::HardState(bytes) => (0, [0; 3], bytes.clone()),
         Op::TruncateFrom(from) => (1, [from.0, 0, 0], Bytes::new()),
         Op::Put(entry) => (2, [0; 3], [&record::header(entry)[..], &entry.body[..]].concat().into()),
-        Op::Compact { upto, generation } => (3, place(*upto, *generation), Bytes::new()),
-        Op::SnapshotMark(mark) => (4, place(mark.index, mark.generation), mark.membership.encode()),
+        Op::Compact { upto, generation } => (3, position(*upto, *generation), Bytes::new()),
+        Op::SnapshotMark(mark) => (4, position(mark.index, mark.generation), mark.membership.encode()),
         Op::Watermark(index) => (5, [index.0, 0, 0], Bytes::new()),
     }
 }
@@ -116,8 +118,8 @@ impl SimpleLog for OneFile {
         let owner = (format!("{cluster} {node} {engine}"), incarnation.0);
         let mut contents = self.lock();
         let store = contents.open(&self.0, &owner).map_err(StorageError::io("cannot open", &self.0))?;
-        let (outline, store) = (contents.outline.clone(), StoreId(u128::from(store)));
-        Ok(Recovered { store, outline, ..Recovered::default() })
+        let (summary, store) = (contents.summary.clone(), StoreId(u128::from(store)));
+        Ok(Recovered { store, outline: summary, ..Recovered::default() })
     }
     async fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let (mut contents, rows) = (self.lock(), batch.ops().iter().map(row).collect::<Vec<_>>());
@@ -153,10 +155,10 @@ impl StateMachine for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (folder, network) = (tempfile::tempdir()?, LocalNetwork::new());
+    let (directory, network) = (tempfile::tempdir()?, LocalNetwork::new());
     let start = |id: u64| {
         Node::builder("counter", id, 1..=3, Counter::default())
-            .storage(OneFile::at(folder.path().join(format!("node-{id}.log"))))
+            .storage(OneFile::at(directory.path().join(format!("node-{id}.log"))))
             .transport(network.transport(id))
             .start()
     };
@@ -168,9 +170,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 #[test]
-fn it_keeps_the_promises_of_a_log_storage() {
+fn custom_storage_passes_conformance_suite() {
     testkit::conformance::log_storage(|| {
-        let folder = tempfile::tempdir().expect("a folder");
-        move || OneFile::at(folder.path().join("log"))
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        move || OneFile::at(directory.path().join("log"))
     });
 }

@@ -1,5 +1,5 @@
-//! A transport of one's own, and three nodes on it: frames over Unix sockets, for members on one machine. Each listens under its id in a
-//! folder that they share. One call proves it: see the end.
+//! A custom transport over Unix sockets, and 3 nodes that use it. Each node listens on a socket that is named after its ID, in a shared
+//! directory. A test at the end runs the conformance suite on the transport.
 
 use std::{collections::BTreeMap, error::Error, fs, io, path::PathBuf, sync::Arc, task, time::Duration};
 
@@ -14,22 +14,22 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
-type Waiting = (Frame, OwnedSemaphorePermit);
+type QueuedFrame = (Frame, OwnedSemaphorePermit);
 
 #[derive(Default)]
 struct UnixSockets {
-    folder: PathBuf,
-    hello: Frame, // begins each connection: what both nodes must have in common, and the sender's id
-    /// Each lane to a peer has a connection, so that none waits for another; and room for so many bytes.
-    lanes: BTreeMap<(NodeId, Lane), (mpsc::UnboundedSender<Waiting>, Arc<Semaphore>)>,
+    directory: PathBuf,
+    hello: Frame, // the first frame of a connection: cluster, engine and protocol version, and the sender's ID
+    /// The send queue of each peer and lane, with its capacity in bytes. Each lane has its own connection, so that lanes do not block each other.
+    lanes: BTreeMap<(NodeId, Lane), (mpsc::UnboundedSender<QueuedFrame>, Arc<Semaphore>)>,
     arrivals: Option<mpsc::Receiver<TransportEvent>>,
-    tasks: tokio::task::JoinSet<()>, // they end with the transport
+    tasks: tokio::task::JoinSet<()>, // aborted when the transport is dropped
 }
 
 impl Transport for UnixSockets {
     fn attach(&mut self, us: &Identity) -> Result<(), TransportError> {
-        let path = self.folder.join(us.node.to_string());
-        let _ = fs::remove_file(&path); // of an earlier process
+        let path = self.directory.join(us.node.to_string());
+        let _ = fs::remove_file(&path); // left by an earlier process
         let listener = UnixListener::bind(&path).map_err(|error| TransportError(error.to_string()))?;
         let group = Bytes::from(format!("{} {} {PROTOCOL_VERSION}", us.cluster, us.engine));
         self.hello = Frame { head: group.clone(), body: us.node.0.to_be_bytes().to_vec().into() };
@@ -47,16 +47,16 @@ impl Transport for UnixSockets {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let path = self.folder.join(to.to_string());
+        let path = self.directory.join(to.to_string());
         if !self.lanes.contains_key(&(to, lane)) && path.exists() {
-            let (sender, waiting) = mpsc::unbounded_channel();
+            let (sender, queue) = mpsc::unbounded_channel();
             self.lanes.insert((to, lane), (sender, Arc::new(Semaphore::new(4 * FRAME_BYTES_MAX))));
-            self.tasks.spawn(dial(path, self.hello.clone(), waiting));
+            self.tasks.spawn(dial(path, self.hello.clone(), queue));
         }
-        let (sender, room) = self.lanes.get(&(to, lane)).ok_or(SendError::UnknownPeer)?;
+        let (sender, capacity) = self.lanes.get(&(to, lane)).ok_or(SendError::UnknownPeer)?;
         (frame.len() <= FRAME_BYTES_MAX).then_some(()).ok_or(SendError::TooLarge)?;
-        let share = room.clone().try_acquire_many_owned(frame.len() as u32 + 64);
-        sender.send((frame, share.map_err(|_| SendError::Full)?)).map_err(|_| SendError::Unreachable)
+        let permit = capacity.clone().try_acquire_many_owned(frame.len() as u32 + 64);
+        sender.send((frame, permit.map_err(|_| SendError::Full)?)).map_err(|_| SendError::Unreachable)
     }
 
     fn poll_arrival(&mut self, cx: &mut task::Context<'_>) -> task::Poll<TransportEvent> {
@@ -69,17 +69,17 @@ impl Transport for UnixSockets {
     }
 }
 
-/// Sends one lane's frames, and connects again and again. Those that wait when a connection breaks are lost.
-async fn dial(path: PathBuf, hello: Frame, mut waiting: mpsc::UnboundedReceiver<Waiting>) {
+/// Sends the frames of a lane, and reconnects after errors. Frames that are queued when a connection breaks are dropped.
+async fn dial(path: PathBuf, hello: Frame, mut queue: mpsc::UnboundedReceiver<QueuedFrame>) {
     loop {
         if let Ok(mut socket) = UnixStream::connect(&path).await {
             let mut sent = write(&mut socket, &hello).await;
             while sent.is_ok() {
-                let Some((frame, _share)) = waiting.recv().await else { return };
+                let Some((frame, _permit)) = queue.recv().await else { return };
                 sent = write(&mut socket, &frame).await;
             }
         }
-        while waiting.try_recv().is_ok() {}
+        while queue.try_recv().is_ok() {}
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -92,7 +92,8 @@ async fn receive(
     let Frame { head: theirs, mut body } = read(&mut socket).await?;
     let from = NodeId(body.try_get_u64()?);
     if theirs != group {
-        let reason = format!("node {from} is of {theirs:?}, not {group:?}; give each cluster a folder");
+        let reason =
+            format!("node {from} is of {theirs:?}, not {group:?}; give each cluster its own directory");
         let _ = arrivals.send(TransportEvent::Refused { peer: Some(from), reason }).await;
         return tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.map(drop);
     }
@@ -127,11 +128,11 @@ impl StateMachine for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let start = |id: u64| {
         Node::builder("counter", id, 1..=3_u64, Counter::default())
-            .storage(FileLog::open(folder.path().join(format!("log-{id}")))?)
-            .transport(UnixSockets { folder: folder.path().into(), ..UnixSockets::default() })
+            .storage(FileLog::open(directory.path().join(format!("log-{id}")))?)
+            .transport(UnixSockets { directory: directory.path().into(), ..UnixSockets::default() })
             .start()
     };
     let (one, two, three) = (start(1)?, start(2)?, start(3)?);
@@ -144,13 +145,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 #[tokio::test]
-async fn it_keeps_the_promises_of_a_transport() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let new = |()| UnixSockets { folder: folder.path().into(), ..UnixSockets::default() };
+async fn custom_transport_passes_conformance_suite() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let new = |()| UnixSockets { directory: directory.path().into(), ..UnixSockets::default() };
     testkit::conformance::transport(async || [(); 3].map(new)).await;
 }
 
 #[test]
-fn nodes_count_on_it() -> Result<(), Box<dyn Error>> {
+fn counter_on_custom_transport_runs() -> Result<(), Box<dyn Error>> {
     main()
 }

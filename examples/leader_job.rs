@@ -1,5 +1,7 @@
-//! A job that only the leader runs: it publishes the count on a board outside the cluster. A leader that was deposed may not have noticed
-//! yet, and its last call may arrive late. So each call carries the leader's term, and the board refuses a term that is over.
+//! A job that only the leader runs, with fencing. The job publishes the count to a dashboard outside the cluster.
+//!
+//! A deposed leader may not have noticed yet, and its last request may arrive late. So each request carries the leader's term, and the
+//! dashboard rejects an old term.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,21 +28,22 @@ impl StateMachine for Counter {
     snapshot_with_serde!(nonblocking);
 }
 
-/// The latest term, which is the fencing token, and the count. In a database that is a column, and a condition of each update.
+/// The external system. Holds the latest term, which is the fencing token, and the count.
+/// In a database, the term would be a column and a condition of each update.
 #[derive(Default)]
-struct Board(Mutex<(Generation, u64)>);
+struct Dashboard(Mutex<(Generation, u64)>);
 
-impl Board {
+impl Dashboard {
     fn publish(&self, term: Generation, count: u64) -> Result<(), String> {
         let mut shown = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if term < shown.0 {
-            return Err(format!("term {term} is over, this is {}", shown.0));
+            return Err(format!("term {term} is stale, the current term is {}", shown.0));
         }
         *shown = (term, count);
         Ok(())
     }
 
-    /// Waits until the board shows this count. Returns the term in which it was published.
+    /// Waits until the dashboard shows `count`. Returns the term in which the count was published.
     async fn shows(&self, count: u64) -> Generation {
         loop {
             let shown = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -52,7 +55,7 @@ impl Board {
     }
 }
 
-/// Runs the job while this member leads, and drops it when the member's term is over.
+/// Runs `job` whenever this node is the leader, and cancels the job when the node's term ends.
 async fn run_while_leading<J: Future>(node: Node<Counter>, job: impl Fn(Generation) -> J) {
     let mut status = node.watch();
     loop {
@@ -65,11 +68,11 @@ async fn run_while_leading<J: Future>(node: Node<Counter>, job: impl Fn(Generati
     }
 }
 
-/// The job. What it reads is up to date, but before its call arrives another leader may publish a newer count.
-async fn publish(node: Node<Counter>, board: Arc<Board>, term: Generation) {
+/// Publishes the count periodically. The read is linearizable, but a new leader may publish a newer count before this request arrives.
+async fn publish(node: Node<Counter>, dashboard: Arc<Dashboard>, term: Generation) {
     loop {
         if let Ok(count) = node.read(|counter| counter.0).await {
-            board.publish(term, count).unwrap_or_else(|refusal| println!("refused: {refusal}"));
+            dashboard.publish(term, count).unwrap_or_else(|refusal| println!("refused: {refusal}"));
         }
         sleep(Duration::from_millis(50)).await;
     }
@@ -77,7 +80,7 @@ async fn publish(node: Node<Counter>, board: Arc<Board>, term: Generation) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (network, board) = (LocalNetwork::new(), Arc::new(Board::default()));
+    let (network, dashboard) = (LocalNetwork::new(), Arc::new(Dashboard::default()));
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
         let node = Node::builder("counter", id, 1..=3_u64, Counter::default())
@@ -85,30 +88,30 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .storage(MemoryLog::new())
             .transport(network.transport(id))
             .start()?;
-        let (member, board) = (node.clone(), board.clone());
+        let (member, dashboard) = (node.clone(), dashboard.clone());
         tokio::spawn(run_while_leading(node.clone(), move |term| {
-            publish(member.clone(), board.clone(), term)
+            publish(member.clone(), dashboard.clone(), term)
         }));
         nodes.push(node);
     }
     nodes[0].propose(2).await?;
-    let first = board.shows(2).await;
+    let first = dashboard.shows(2).await;
     println!("node {} publishes 2 in term {}", first.node, first.round);
 
-    // The leader is cut off, and one of its calls is still on its way.
+    // Partitions the leader. A delayed request of that leader arrives further below.
     network.isolate(first.node);
     let other = if first.node == nodes[0].id() { &nodes[1] } else { &nodes[0] };
     other.watch().wait_for(|status| status.leader.is_some_and(|leader| leader != first.node)).await?;
     other.propose(40).await?;
-    let second = board.shows(42).await;
+    let second = dashboard.shows(42).await;
     println!("node {} publishes 42 in term {}", second.node, second.round);
-    let late = board.publish(first, 2);
-    println!("the late call of node {}: {late:?}", first.node);
+    let late = dashboard.publish(first, 2);
+    println!("the late request of node {}: {late:?}", first.node);
     assert!(late.is_err());
     Ok(())
 }
 
 #[test]
-fn a_late_call_of_a_deposed_leader_is_refused() -> Result<(), Box<dyn Error>> {
+fn late_request_of_deposed_leader_is_rejected() -> Result<(), Box<dyn Error>> {
     main()
 }

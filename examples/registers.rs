@@ -1,8 +1,8 @@
-//! Three processes with files, over TCP, that compete for registers without a leader: the process in charge
-//! is decided once, and a count is kept by compare-and-set, whatever fails in between.
+//! Leaderless registers in 3 processes, with files and TCP. The processes agree once on an owner, and increment a counter with
+//! compare-and-set, also after a process is killed.
 //!
-//! Without arguments it starts three processes of itself, passes them each other's addresses, and lets them
-//! compete. Each answers every line of its standard input with a line.
+//! Without arguments, the program starts 3 child processes of itself and sends them each other's addresses. A child reads commands from
+//! standard input, and prints a line for each command.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Lines, Write, stdin};
@@ -15,38 +15,39 @@ use quorate::{FileLog, SystemClock, Tcp};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Adds one to the number in a register, as often as it takes.
+/// Increments the number in a register, and retries on conflict. Returns the new number.
 async fn increment(registers: &Registers, key: &'static str) -> Result<u64, RegisterError> {
     loop {
         let found = registers.read(key).await?;
         let number: u64 = found.value.and_then(|text| str::from_utf8(&text).ok()?.parse().ok()).unwrap_or(0);
         let value = Bytes::from((number + 1).to_string());
-        // If the answer is lost, the same change is asked for again: it takes effect once.
+        // A retry with the same change ID is applied at most once.
         let (id, change) =
             (Registers::new_change_id()?, Change::CompareAndSet { version: found.version, value });
-        let mut answer = registers.change_with_id(key, id, change.clone()).await;
-        while answer == Err(RegisterError::Unknown) {
-            answer = registers.retry_change(key, id, change.clone()).await;
+        let mut response = registers.change_with_id(key, id, change.clone()).await;
+        while response == Err(RegisterError::Unknown) {
+            response = registers.retry_change(key, id, change.clone()).await;
         }
-        if answer?.changed {
+        if response?.changed {
             return Ok(number + 1);
         }
     }
 }
 
-/// One process: prints its address, reads those of all, and then carries out a command per line.
-async fn keep(node: u64, folder: &str) -> Outcome<()> {
+/// Runs a child: prints its address, reads the addresses of all children, and then executes a command per line.
+async fn run_child(node: u64, directory: &str) -> Outcome<()> {
     let listener = Tcp::listen("127.0.0.1:0").await?;
     println!("{}", listener.local_addr());
     let mut lines = stdin().lines();
-    let told = lines.next().ok_or("the addresses of the others are missing")??;
-    let peers = told.split(' ').zip(1..).map(|(at, id)| Ok((id, at.parse()?)));
+    let addresses = lines.next().ok_or("the addresses of the others are missing")??;
+    let peers = addresses.split(' ').zip(1..).map(|(at, id)| Ok((id, at.parse()?)));
     let peers: Vec<(u64, SocketAddr)> = peers.collect::<Outcome<_>>()?;
     let transport = listener.with_peers(node, peers);
     let config = RegistersConfig::new("registers", node, [1_u64, 2, 3]);
-    let registers = Registers::start(config, FileLog::open(folder)?, transport, SystemClock::new()).await?;
+    let registers =
+        Registers::start(config, FileLog::open(directory)?, transport, SystemClock::new()).await?;
     for line in lines {
-        let answer = match line?.as_str() {
+        let response = match line?.as_str() {
             "take charge" => registers.propose("in charge", format!("node {node}")).await?,
             "count ten" => {
                 for _ in 0..9 {
@@ -57,72 +58,73 @@ async fn keep(node: u64, folder: &str) -> Outcome<()> {
             "count" => increment(&registers, "count").await?.to_string().into(),
             _ => registers.read("count").await?.value.unwrap_or_default(),
         };
-        println!("{}", String::from_utf8_lossy(&answer));
+        println!("{}", String::from_utf8_lossy(&response));
     }
     Ok(())
 }
 
-/// A process that was started, until it is let go of: then it is killed.
-struct Keeper {
+/// A child process, which is killed on drop.
+struct ChildNode {
     process: Child,
-    tells: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    stdin: ChildStdin,
+    stdout: Lines<BufReader<ChildStdout>>,
 }
 
-impl Keeper {
-    fn start(node: u64, folder: &str) -> Outcome<Self> {
+impl ChildNode {
+    fn start(node: u64, directory: &str) -> Outcome<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([&node.to_string(), folder]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args([&node.to_string(), directory]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn()?;
-        let tells = process.stdin.take().ok_or("its input is piped")?;
-        let answers = BufReader::new(process.stdout.take().ok_or("its output is piped")?).lines();
-        Ok(Self { process, tells, answers })
+        let stdin = process.stdin.take().ok_or("its input is piped")?;
+        let stdout = BufReader::new(process.stdout.take().ok_or("its output is piped")?).lines();
+        Ok(Self { process, stdin, stdout })
     }
 
-    fn tell(&mut self, line: &str) -> Outcome<()> {
-        Ok(writeln!(self.tells, "{line}")?)
+    fn send(&mut self, line: &str) -> Outcome<()> {
+        Ok(writeln!(self.stdin, "{line}")?)
     }
 
-    fn answer(&mut self) -> Outcome<String> {
-        Ok(self.answers.next().ok_or("it has ended")??)
+    fn receive(&mut self) -> Outcome<String> {
+        Ok(self.stdout.next().ok_or("the child process has exited")??)
     }
 }
 
-impl Drop for Keeper {
+impl Drop for ChildNode {
     fn drop(&mut self) {
         let _ = (self.process.kill(), self.process.wait());
     }
 }
 
-/// Sends all processes the same line at the same time, and waits for their answers.
-fn ask_all(keepers: &mut [Keeper], line: &str) -> Outcome<Vec<String>> {
-    keepers.iter_mut().try_for_each(|keeper| keeper.tell(line))?;
-    keepers.iter_mut().map(Keeper::answer).collect()
+/// Sends `line` to all processes, and then waits for their responses.
+fn request_all(children: &mut [ChildNode], line: &str) -> Outcome<Vec<String>> {
+    children.iter_mut().try_for_each(|child| child.send(line))?;
+    children.iter_mut().map(ChildNode::receive).collect()
 }
 
 #[tokio::main]
 async fn main() -> Outcome<()> {
     let mut arguments = std::env::args().skip(1);
-    if let (Some(node), Some(folder)) = (arguments.next(), arguments.next()) {
-        return keep(node.parse()?, &folder).await;
+    if let (Some(node), Some(directory)) = (arguments.next(), arguments.next()) {
+        return run_child(node.parse()?, &directory).await;
     }
     let dir = tempfile::tempdir()?;
-    let folder = |node: u64| dir.path().join(node.to_string()).display().to_string();
-    let mut keepers = (1..=3).map(|node| Keeper::start(node, &folder(node))).collect::<Outcome<Vec<_>>>()?;
-    let addresses = keepers.iter_mut().map(Keeper::answer).collect::<Outcome<Vec<_>>>()?;
-    keepers.iter_mut().try_for_each(|keeper| keeper.tell(&addresses.join(" ")))?;
+    let directory = |node: u64| dir.path().join(node.to_string()).display().to_string();
+    let mut children =
+        (1..=3).map(|node| ChildNode::start(node, &directory(node))).collect::<Outcome<Vec<_>>>()?;
+    let addresses = children.iter_mut().map(ChildNode::receive).collect::<Outcome<Vec<_>>>()?;
+    children.iter_mut().try_for_each(|child| child.send(&addresses.join(" ")))?;
 
-    // All three want to be in charge. One is, and all get the same answer.
-    let told = ask_all(&mut keepers, "take charge")?;
-    assert!(told.iter().all(|one| *one == told[0]));
-    println!("all agree on who is in charge: {}", told[0].starts_with("node "));
+    // All 3 processes propose themselves as the owner. All get the same result.
+    let owners = request_all(&mut children, "take charge")?;
+    assert!(owners.iter().all(|owner| *owner == owners[0]));
+    println!("all agree on who is in charge: {}", owners[0].starts_with("node "));
 
-    // Each adds ten to the same count, all at the same time.
-    ask_all(&mut keepers, "count ten")?;
-    println!("the count is {}", ask_all(&mut keepers[..1], "read")?[0]);
+    // Each process increments the counter 10 times, concurrently with the other processes.
+    request_all(&mut children, "count ten")?;
+    println!("the count is {}", request_all(&mut children[..1], "read")?[0]);
 
-    // With one process killed the others continue: the registers have no leader.
-    keepers.pop();
-    println!("and then {}", ask_all(&mut keepers[..1], "count")?[0]);
+    // Registers have no leader, so the other 2 processes continue without an election.
+    children.pop();
+    println!("and then {}", request_all(&mut children[..1], "count")?[0]);
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! A service with a group for each tenant. However many there are, a machine has one folder, one port for the other hosts, and one for
-//! clients. Here three machines share a process. `quorate groups` lists the tenants; `quorate --group 7 status` shows one.
+//! A service with a consensus group for each tenant. All groups of a machine share a directory, a port for peers and a port for clients.
+//! Here 3 machines share a process. `quorate groups` lists the tenants, and `quorate --group 7 status` shows tenant 7.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
-/// How much one tenant has used.
+/// The total usage of a tenant.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Usage(u64);
 
@@ -34,25 +34,24 @@ impl Queryable for Usage {
     }
 }
 
-/// Starts a tenant's replica, old or new. A new group begins once all three machines have done this.
-fn serve((host, port): &(Host, ClientListener), tenant: GroupId) -> Fallible<()> {
+/// Starts or restarts a tenant's replica on a machine. A new group bootstraps once all 3 machines have started their replicas.
+fn serve(host: &Host, port: &ClientListener, tenant: GroupId) -> Fallible<()> {
     Ok(port.add_group(host.group(tenant, 1..=3, Usage::default()).start()?)?)
 }
 
-/// Starts three machines, each with the tenants that its folder holds.
-async fn start(folder: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
+/// Starts 3 machines, each with the tenants in its directory.
+async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
     let any = "127.0.0.1:0";
     let sockets = [(1, Tcp::listen(any).await?), (2, Tcp::listen(any).await?), (3, Tcp::listen(any).await?)];
     let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
     let mut machines = Vec::new();
     for (id, socket) in sockets {
-        let logs = SharedFileLog::open(folder.join(format!("host-{id}")))?;
+        let logs = SharedFileLog::open(directory.join(format!("host-{id}")))?;
         let host =
             Host::builder("usage", id).storage(logs).transport(socket.with_peers(id, &peers)).start()?;
         let port = ClientListenerConfig::default().open_on_host(any, &host, ClientAccess::default()).await?;
-        let machine = (host, port);
-        machine.0.groups().into_iter().try_for_each(|tenant| serve(&machine, tenant))?;
-        machines.push(machine);
+        host.groups().into_iter().try_for_each(|tenant| serve(&host, &port, tenant))?;
+        machines.push((host, port));
     }
     Ok(machines)
 }
@@ -64,21 +63,21 @@ fn client(machines: &[(Host, ClientListener)], tenant: u32) -> Client<Usage> {
 
 #[tokio::main]
 async fn main() -> Fallible<()> {
-    let folder = tempfile::tempdir()?;
-    let machines = start(folder.path()).await?;
+    let directory = tempfile::tempdir()?;
+    let machines = start(directory.path()).await?;
     for tenant in 1..=20 {
-        machines.iter().try_for_each(|machine| serve(machine, GroupId(tenant)))?;
+        machines.iter().try_for_each(|(host, port)| serve(host, port, GroupId(tenant)))?;
     }
     for tenant in 1..=20 {
         client(&machines, tenant).execute(&u64::from(100 * tenant)).await?;
     }
     for (host, port) in machines {
-        port.remove_group(13); // this tenant leaves, and its data goes
+        port.remove_group(13); // tenant 13 leaves, and its data is deleted
         host.remove(13).await?;
         host.shutdown().await;
     }
 
-    let machines = start(folder.path()).await?;
+    let machines = start(directory.path()).await?;
     let (tenants, used) = (machines[0].0.groups().len(), client(&machines, 7).query(&()).await?);
     println!("after a restart there are {tenants} tenants, and tenant 7 has used {used}");
     assert_eq!((tenants, used), (19, 700));
@@ -86,6 +85,6 @@ async fn main() -> Fallible<()> {
 }
 
 #[test]
-fn tenants_are_apart_and_outlive_a_restart() -> Fallible<()> {
+fn tenants_after_restart_keep_separate_state() -> Fallible<()> {
     main()
 }

@@ -1,7 +1,7 @@
-//! Draws what happened in a cluster, from the log lines of its nodes.
+//! Draws a timeline of a cluster from the logs of its nodes.
 //!
-//! `cargo run --example incident -- --html incident.html node-1.log node-2.log node-3.log` writes a page for any browser: who
-//! led when, which connections were lost, which nodes stopped. The nodes log in JSON: see docs/monitoring.md.
+//! `cargo run --example incident -- --html incident.html node-1.log node-2.log node-3.log` writes an HTML page with the leaders, the lost
+//! connections and the stopped nodes. The nodes must log in JSON: see docs/monitoring.md.
 
 mod log_lines;
 mod timestamp;
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-/// Draws what happened in a cluster, from the log lines of its nodes.
+/// Draws a timeline of a cluster from the logs of its nodes.
 #[derive(Parser)]
 struct Arguments {
     /// The logs of the nodes, in JSON.
@@ -33,9 +33,9 @@ fn draw(arguments: &Arguments) -> io::Result<()> {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         logs.push(BufReader::new(File::open(path).map_err(named)?));
     }
-    let (mut recording, passed_over) = log_lines::recording_of(logs)?;
-    if passed_over > 0 {
-        println!("{passed_over} lines passed over: they are not JSON with a timestamp");
+    let (mut recording, skipped) = log_lines::recording_of(logs)?;
+    if skipped > 0 {
+        println!("{skipped} lines skipped: they are not JSON with a timestamp");
     }
     let count = recording.events().len();
     recording.entitle(format!("Log lines of {} nodes", recording.nodes().len()), "");

@@ -1,6 +1,8 @@
-//! Timestamps as log lines have them (RFC 3339), such as `2026-03-01T12:00:00.123456Z`.
+//! A lenient parser for the RFC 3339 timestamps of log lines, such as `2026-03-01T12:00:00.123456Z`.
+//!
+//! `humantime` rejects UTC offsets, and `jiff` reads at most 9 fractional digits. This parser accepts both.
 
-/// Microseconds since 1970; `None` if it is no timestamp of that time.
+/// Parses a timestamp into microseconds since the Unix epoch. Returns `None` if `text` is invalid or before 1970.
 pub(crate) fn micros(text: &str) -> Option<u64> {
     let (date, rest) = text.split_once(['T', ' '])?;
     let ends = rest.find(['Z', 'z', '+', '-'])?;
@@ -23,7 +25,7 @@ fn numbers<const N: usize>(text: &str, between: char) -> Option<[i64; N]> {
     numbers.try_into().ok()
 }
 
-/// Seconds that a zone is ahead of UTC.
+/// Parses `Z` or an offset such as `+01:30` into seconds ahead of UTC.
 fn offset(zone: &str) -> Option<i64> {
     if zone.eq_ignore_ascii_case("z") {
         return Some(0);
@@ -36,7 +38,7 @@ fn offset(zone: &str) -> Option<i64> {
     Some(if zone.starts_with('-') { -seconds } else { seconds })
 }
 
-/// Days since 1970-01-01 in the Gregorian calendar, with years that begin in March: the leap day is their last.
+/// Returns the days since 1970-01-01 in the Gregorian calendar. Counts years from March, so that the leap day is the last day of a year.
 const fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
@@ -48,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_are_read_or_refused() {
+    fn micros_parses_valid_and_rejects_invalid_timestamps() {
         assert_eq!(micros("1970-01-01T00:00:00Z"), Some(0));
         assert_eq!(micros("2000-02-29T23:59:59.999999999Z"), Some(951_868_799_999_999));
         assert_eq!(micros("2000-03-01T01:30:00.5+01:30"), Some(951_868_800_500_000));

@@ -1,4 +1,4 @@
-//! Many seeds on all cores, and what they did together.
+//! Runs many seeds on all cores, and prints their totals.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,9 +12,9 @@ use testkit::simulator::{Report, Violation, absent};
 
 use crate::{Arguments, failure, options, page};
 
-/// What all seeds together did.
+/// The totals of all seeds.
 #[derive(Default)]
-struct Sum {
+struct Totals {
     seeds: u64,
     on_files: u64,
     steps: u64,
@@ -24,16 +24,16 @@ struct Sum {
     counts: BTreeMap<&'static str, u64>,
 }
 
-/// With so many seeds every kind of event must have happened.
+/// Number of seeds from which every kind of event must have occurred.
 const SEEDS_FOR_COVERAGE: u64 = 100;
-/// Some kinds are rare: while one has not happened yet, a campaign takes up to so many times the seconds it was given.
-const OVERTIME: u64 = 5;
+/// Factor by which a campaign may exceed `--seconds` while a rare kind of event has not occurred yet.
+const OVERTIME_FACTOR: u64 = 5;
 
 /// Runs the requested seeds. Returns whether no property was violated.
 pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
     let begin = Instant::now();
     let next = AtomicU64::new(arguments.from);
-    let (failed, sum) = (AtomicBool::new(false), Mutex::new(Sum::default()));
+    let (failed, totals) = (AtomicBool::new(false), Mutex::new(Totals::default()));
     let bar = ProgressBar::new(arguments.seeds);
     let style = "{bar:40} {pos} of {len} seeds, {elapsed} gone, {eta} to go";
     bar.set_style(ProgressStyle::with_template(style).unwrap_or_else(|_| ProgressStyle::default_bar()));
@@ -42,9 +42,11 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
         for _ in 0..cores {
             scope.spawn(|| {
                 let has_time = || {
-                    let gone = begin.elapsed().as_secs();
+                    let elapsed = begin.elapsed().as_secs();
                     arguments.seconds.is_none_or(|max| {
-                        gone < max || (gone < max * OVERTIME && !lacks::<E>(arguments, &sum).is_empty())
+                        elapsed < max
+                            || (elapsed < max * OVERTIME_FACTOR
+                                && !missing_events::<E>(arguments, &totals).is_empty())
                     })
                 };
                 while !failed.load(Ordering::Relaxed) && has_time() {
@@ -52,12 +54,12 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
                     if seed >= arguments.from + arguments.seeds {
                         break;
                     }
-                    match one::<E>(arguments, seed) {
-                        Ok(report) => add(&sum, &report, arguments.on_files(seed)),
+                    match run_seed::<E>(arguments, seed) {
+                        Ok(report) => add(&totals, &report, arguments.on_files(seed)),
                         Err(violation) => {
-                            // The first one speaks.
+                            // Only the first violation is reported.
                             if !failed.swap(true, Ordering::Relaxed) {
-                                bar.suspend(|| failure::tell::<E>(arguments, seed, violation));
+                                bar.suspend(|| failure::report::<E>(arguments, seed, violation));
                             }
                         }
                     }
@@ -67,29 +69,29 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
         }
     });
     bar.finish_and_clear();
-    let lacks = lacks::<E>(arguments, &sum);
-    print::<E>(&sum.into_inner().unwrap_or_default(), begin.elapsed());
+    let missing_events = missing_events::<E>(arguments, &totals);
+    print::<E>(&totals.into_inner().unwrap_or_default(), begin.elapsed());
     if failed.into_inner() {
         return false;
     }
     page::of_first::<E>(arguments);
-    if !lacks.is_empty() {
-        println!("never happened, so nothing was shown of it: {lacks:?}");
+    if !missing_events.is_empty() {
+        println!("never happened, so nothing was shown of it: {missing_events:?}");
     }
-    lacks.is_empty()
+    missing_events.is_empty()
 }
 
-/// What must have happened by now, and has not.
-fn lacks<E: Engine>(arguments: &Arguments, sum: &Mutex<Sum>) -> Vec<&'static str> {
-    match sum.lock() {
-        Ok(sum) if sum.seeds >= SEEDS_FOR_COVERAGE && arguments.without.is_empty() => {
-            absent(&sum.counts, E::CAPABILITIES, sum.on_files > 0)
+/// Returns the kinds of event that should have occurred by now, but have not.
+fn missing_events<E: Engine>(arguments: &Arguments, totals: &Mutex<Totals>) -> Vec<&'static str> {
+    match totals.lock() {
+        Ok(totals) if totals.seeds >= SEEDS_FOR_COVERAGE && arguments.without.is_empty() => {
+            absent(&totals.counts, E::CAPABILITIES, totals.on_files > 0)
         }
         _ => Vec::new(),
     }
 }
 
-fn one<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Violation> {
+fn run_seed<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Violation> {
     let plan = arguments.plan(seed);
     let mut run = arguments.run(&plan);
     if arguments.tell {
@@ -107,14 +109,14 @@ fn one<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Violation>
     Ok(report)
 }
 
-fn add(sum: &Mutex<Sum>, report: &Report, on_files: bool) {
-    let Ok(mut sum) = sum.lock() else { return };
-    sum.seeds += 1;
-    sum.on_files += u64::from(on_files);
-    sum.steps += report.steps;
-    sum.checks += report.checks;
-    sum.simulated += report.simulated;
-    sum.led_after_max = sum.led_after_max.max(report.led_after.unwrap_or_default());
+fn add(totals: &Mutex<Totals>, report: &Report, on_files: bool) {
+    let Ok(mut totals) = totals.lock() else { return };
+    totals.seeds += 1;
+    totals.on_files += u64::from(on_files);
+    totals.steps += report.steps;
+    totals.checks += report.checks;
+    totals.simulated += report.simulated;
+    totals.led_after_max = totals.led_after_max.max(report.led_after.unwrap_or_default());
     let network = report.network;
     let frames = [
         ("frames sent", network.sent),
@@ -126,25 +128,25 @@ fn add(sum: &Mutex<Sum>, report: &Report, on_files: bool) {
         ("frames lost with the link", network.broken),
     ];
     for (what, count) in frames.into_iter().chain(report.counts.iter().map(|(what, count)| (*what, *count))) {
-        *sum.counts.entry(what).or_default() += count;
+        *totals.counts.entry(what).or_default() += count;
     }
 }
 
-#[allow(clippy::cast_precision_loss)] // rates, for people
-fn print<E: Engine>(sum: &Sum, took: Duration) {
+#[allow(clippy::cast_precision_loss)] // the rates are only printed
+fn print<E: Engine>(totals: &Totals, took: Duration) {
     println!(
         "engine {}: {} seeds ({} on files), {} steps, {:.1} h simulated, {} properties and invariants evaluated, in {:.1} s ({:.0} steps/s)",
         E::NAME,
-        sum.seeds,
-        sum.on_files,
-        sum.steps,
-        sum.simulated.as_secs_f64() / 3600.0,
-        sum.checks,
+        totals.seeds,
+        totals.on_files,
+        totals.steps,
+        totals.simulated.as_secs_f64() / 3600.0,
+        totals.checks,
         took.as_secs_f64(),
-        sum.steps as f64 / took.as_secs_f64(),
+        totals.steps as f64 / took.as_secs_f64(),
     );
-    println!("  once faults stopped, there was a leader after {:?} at most", sum.led_after_max);
-    for (what, count) in &sum.counts {
+    println!("  once faults stopped, there was a leader after {:?} at most", totals.led_after_max);
+    for (what, count) in &totals.counts {
         println!("  {what:<28} {count:>12}");
     }
 }

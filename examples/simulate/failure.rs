@@ -1,4 +1,4 @@
-//! A seed that fails: its property, a simpler schedule, what happened, and how to see it again.
+//! Reports a failing seed: the violated property, a shrunk schedule, its last events, and the commands that reproduce it.
 
 use std::fmt::Write as _;
 
@@ -7,12 +7,12 @@ use testkit::simulator::{Plan, Violation, shrink};
 
 use crate::{Arguments, options, page};
 
-/// How many runs it may take to find a simpler schedule.
+/// Maximum number of runs for shrinking the schedule.
 const RUNS_MAX: u64 = 300;
-/// The end of the story, as far as it is printed.
+/// Number of final events to print.
 const LINES_MAX: usize = 80;
 
-pub(crate) fn tell<E: Engine>(arguments: &Arguments, seed: u64, violation: Violation) {
+pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Violation) {
     println!("seed {seed} on {} violates: {}: {}", E::NAME, violation.property, violation.what);
     let plan = arguments.plan(seed);
     println!("  again:   {}", command::<E>(arguments, &plan, &[]));
@@ -35,7 +35,7 @@ pub(crate) fn tell<E: Engine>(arguments: &Arguments, seed: u64, violation: Viola
     page::write::<E>(arguments, &shrunk.plan, &shrunk.without, &mut run);
 }
 
-/// The command that runs this plan.
+/// Returns the command line that runs `plan`.
 pub(crate) fn command<E: Engine>(arguments: &Arguments, plan: &Plan, without: &[&str]) -> String {
     let mut command = format!(
         "cargo run --profile proof --all-features --example simulate -- --engine {} --from {} --seeds 1 --steps {}",

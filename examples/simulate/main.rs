@@ -1,8 +1,7 @@
 //! Runs simulations: whole clusters in virtual time, on networks, disks and clocks with faults.
 //!
-//! `cargo run --release --example simulate -- --engine raft --seeds 1000 --steps 20000` runs seeds 0 to 999 on all cores
-//! and sums up what happened. A violation prints its seed, the property, a simpler schedule that still fails, what
-//! happened in it, and the command that runs it again.
+//! `cargo run --release --example simulate -- --engine raft --seeds 1000 --steps 20000` runs seeds 0 to 999 on all cores, and prints totals.
+//! For a violation, it prints the seed, the property, a shrunk schedule that still fails, its events, and the command that reproduces it.
 
 mod campaign;
 mod failure;
@@ -19,11 +18,11 @@ use clap::{Parser, ValueEnum};
 use quorate::{DefaultEngine, Engine};
 use testkit::simulator::{FAULT_KINDS, Plan, Run};
 
-/// Simulates clusters that go wrong in every way, and checks every step.
+/// Simulates clusters with injected faults, and checks every step.
 #[derive(Parser, Clone)]
-#[allow(clippy::struct_excessive_bools)] // switches of a command
+#[allow(clippy::struct_excessive_bools)] // command-line flags
 struct Arguments {
-    /// How many seeds to run.
+    /// Number of seeds to run.
     #[arg(long, default_value_t = 100)]
     seeds: u64,
     /// The first seed.
@@ -32,39 +31,39 @@ struct Arguments {
     /// Events per seed before faults stop.
     #[arg(long, default_value_t = 20_000)]
     steps: u64,
-    /// Stop taking new seeds after so many seconds; later, if something that must happen in so many has not.
+    /// Start no new seed after this time. The run takes longer if a required kind of event has not occurred yet.
     #[arg(long)]
     seconds: Option<u64>,
-    /// How many nodes; drawn from the seed unless given.
+    /// Number of nodes. By default derived from the seed.
     #[arg(long)]
     nodes: Option<u64>,
-    /// The engine; the default one of the features enabled unless given.
+    /// The engine. By default the default engine of the enabled features.
     #[arg(long, value_enum)]
     engine: Option<EngineChoice>,
     /// Run every seed twice, and compare the traces.
     #[arg(long)]
     twice: bool,
-    /// Put the real log of files on the simulated disks, in every run; otherwise every other seed has it.
+    /// Use the real file log on the simulated disks for every seed. By default every second seed uses it.
     #[arg(long, conflicts_with = "model")]
     files: bool,
-    /// Never put the real log on the disks.
+    /// Never use the real file log.
     #[arg(long)]
     model: bool,
     /// Kinds of fault to leave out.
     #[arg(long, value_delimiter = ',', value_parser = FAULT_KINDS)]
     without: Vec<String>,
-    /// Single fault events to leave out, as bits by their number.
+    /// Individual fault events to leave out, as a bit mask of their numbers.
     #[arg(long, default_value_t = 0)]
     skip: u64,
-    /// Print what happened, also where nothing failed.
+    /// Print the events of every seed, even if it passes.
     #[arg(long)]
     tell: bool,
-    /// Write a page that draws a run, for a browser: of a seed that fails its simplest form, otherwise the first seed.
+    /// Write an HTML timeline: of the shrunk schedule if a seed fails, and otherwise of the first seed.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
 
-/// The engines there are in this build.
+/// The engines in this build.
 #[derive(Clone, Copy, ValueEnum)]
 enum EngineChoice {
     #[cfg(feature = "raft")]
@@ -86,7 +85,7 @@ impl Arguments {
         plan
     }
 
-    /// Whether this seed's disks hold the real log.
+    /// Returns whether `seed` uses the real file log.
     fn on_files(&self, seed: u64) -> bool {
         self.files || (!self.model && seed % 2 == 1)
     }

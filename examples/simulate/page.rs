@@ -1,4 +1,4 @@
-//! A run as a page to look at.
+//! Writes the HTML timeline of a run, for `--html`.
 
 use std::fs;
 
@@ -8,12 +8,12 @@ use testkit::simulator::{Plan, Run};
 
 use crate::{Arguments, failure, options};
 
-/// Lets a run record, if a page is asked for.
+/// Enables recording on `run` if `--html` is given.
 pub(crate) fn recorded(arguments: &Arguments, run: Run) -> Run {
     if arguments.html.is_some() { run.recording(Recording::default()) } else { run }
 }
 
-/// Draws the first seed, of several that held what they must.
+/// Reruns the first seed and writes its page, if `--html` is given. For a campaign without violations.
 pub(crate) fn of_first<E: Engine>(arguments: &Arguments) {
     if arguments.html.is_some() {
         let plan = arguments.plan(arguments.from);
@@ -23,7 +23,7 @@ pub(crate) fn of_first<E: Engine>(arguments: &Arguments) {
     }
 }
 
-/// Writes the page of a run that has recorded. Says where it is, or why it is not there.
+/// Writes the page of a recorded run. Prints the path, or the error.
 pub(crate) fn write<E: Engine>(arguments: &Arguments, plan: &Plan, without: &[&str], run: &mut Run) {
     let Some((path, mut recording)) = arguments.html.as_ref().zip(run.recorded.take()) else { return };
     let title = format!("{}, seed {}, {} steps", E::NAME, plan.seed, plan.steps);

@@ -1,5 +1,7 @@
-//! A bank with its accounts in 16 partitions: `cargo run -p bank`. On each of three members a teller moves money, and an auditor reads all
-//! balances at one moment. One member after the other is killed amid its transactions, and started again. The sum never changes.
+//! A bank with its accounts in 16 partitions: `cargo run -p bank`.
+//!
+//! Each of 3 members transfers money, and audits all balances in a consistent snapshot. Each member in turn is killed during its transactions,
+//! and restarted. The sum of the balances never changes.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -21,7 +23,7 @@ fn account(number: u64) -> String {
     format!("account/{number}")
 }
 
-/// Opens all accounts in one transaction, unless another member has.
+/// Creates all accounts in a single transaction, unless another member has created them.
 async fn open_accounts(table: &Table) -> Result<(), Error> {
     table
         .transact(async |t| match t.get::<u64>(account(0)).await? {
@@ -31,7 +33,7 @@ async fn open_accounts(table: &Table) -> Result<(), Error> {
         .await
 }
 
-/// Returns whether there was enough money.
+/// Transfers `amount` atomically. Returns `false` if the balance of `from` is too low.
 async fn transfer(table: &Table, from: &str, to: &str, amount: u64) -> Result<bool, Error> {
     table
         .transact(async |t| {
@@ -45,7 +47,7 @@ async fn transfer(table: &Table, from: &str, to: &str, amount: u64) -> Result<bo
         .await
 }
 
-/// The sum of all balances at one moment. It locks nothing.
+/// Returns the sum of all balances in a consistent snapshot. Takes no locks.
 async fn audit(table: &Table) -> Result<u64, Error> {
     let view = table.read((0..ACCOUNTS).map(account)).await?;
     (0..ACCOUNTS).map(|number| Ok(view.get(account(number))?.unwrap_or(0))).sum()
@@ -56,7 +58,7 @@ enum Report {
     Sum(u64),
 }
 
-/// A teller and an auditor. What fails while a member is down is left at that: a transfer is whole or not at all.
+/// Runs transfers and audits forever. Errors are ignored, because a failed transfer is applied completely or not at all.
 async fn work(table: Table, mut random: Prng, reports: Sender<Report>) {
     while open_accounts(&table).await.is_err() {}
     let (auditor, sums) = (table.clone(), reports.clone());
@@ -75,16 +77,16 @@ async fn work(table: Table, mut random: Prng, reports: Sender<Report>) {
     }
 }
 
-/// Starts a member in a runtime of its own. Dropping that ends all its tasks wherever they are.
+/// Starts a member in its own runtime. Dropping the runtime aborts all tasks of the member, like a crash.
 fn start(
     id: u64,
-    folder: &Path,
+    directory: &Path,
     network: &LocalNetwork,
     reports: Sender<Report>,
 ) -> Result<Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let _entered = runtime.enter();
-    let logs = SharedFileLog::open(folder.join(id.to_string()))?;
+    let logs = SharedFileLog::open(directory.join(id.to_string()))?;
     let host =
         Host::builder("bank", id).storage(logs).transport(network.transport(id)).engine::<Raft>().start()?;
     let table = Table::new(Partitions::<Tablet>::open(&host).hosts(MEMBERS).by_hash(16).start()?)?;
@@ -92,7 +94,7 @@ fn start(
     Ok(runtime)
 }
 
-/// Checks every sum, until there were some new transfers and audits.
+/// Checks the sum of every audit, until 20 further transfers and 4 further audits have been reported.
 fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
     let (mut transfers, mut audits, deadline) = (0, 0, Instant::now() + Duration::from_secs(300));
     while transfers < 20 || audits < 4 {
@@ -114,8 +116,8 @@ fn main() -> Result<(), Failure> {
         println!("bank {}", env!("CARGO_PKG_VERSION"));
         return Ok(());
     }
-    let (folder, network, (sender, reports)) = (tempfile::tempdir()?, LocalNetwork::new(), channel());
-    let start = |id| start(id, folder.path(), &network, sender.clone());
+    let (directory, network, (sender, reports)) = (tempfile::tempdir()?, LocalNetwork::new(), channel());
+    let start = |id| start(id, directory.path(), &network, sender.clone());
     let mut members = MEMBERS.into_iter().map(start).collect::<Result<Vec<_>, _>>()?;
     watch("with all members", &reports)?;
     for id in MEMBERS {
@@ -128,6 +130,6 @@ fn main() -> Result<(), Failure> {
 }
 
 #[test]
-fn the_sum_never_changes_while_members_are_killed() -> Result<(), Failure> {
+fn sum_with_killed_members_stays_constant() -> Result<(), Failure> {
     main()
 }

@@ -1,7 +1,7 @@
-//! A state machine that keeps its state on disk, in redb: it may outgrow the memory, and a restart applies only what the disk lacks.
+//! A state machine that keeps its state on disk, in redb. The state may exceed the memory, and a restart applies only the missing entries.
 //!
-//! Why redb and not fjall: one transaction covers all that an entry changes, and even the replacement of the whole state by a snapshot.
-//! In fjall no batch can clear a table, so a crash could leave half a snapshot.
+//! In redb, a single transaction can cover all changes of an entry, and even the replacement of the whole state by a snapshot. In fjall, a
+//! batch cannot clear a table, so a crash could leave half a snapshot.
 //!
 //! ```text
 //! cargo run -p disk-state -- 1 /tmp/texts-1 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
@@ -21,15 +21,15 @@ use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;
 
 const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
-/// The last entry whose changes are in the store.
+/// The index of the last entry whose changes are in the database.
 const APPLIED: TableDefinition<(), u64> = TableDefinition::new("applied");
-/// The cluster that the store belongs to. It is in no snapshot.
+/// The ID of the cluster that the database belongs to. Not part of snapshots.
 const CLUSTER: TableDefinition<(), Option<[u8; 16]>> = TableDefinition::new("cluster");
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 struct Texts {
     store: Database,
-    found: u64,
+    applied_at_start: u64,
     cluster: Option<ClusterId>,
 }
 
@@ -37,10 +37,10 @@ impl Texts {
     fn new(store: Database) -> Outcome<Self> {
         let tables = store.begin_write()?;
         tables.open_table(TEXTS)?;
-        let found = tables.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value());
+        let applied_at_start = tables.open_table(APPLIED)?.get(())?.map_or(0, |index| index.value());
         let cluster = tables.open_table(CLUSTER)?.get(())?.and_then(|id| id.value()).map(ClusterId);
         tables.commit()?;
-        Ok(Self { store, found, cluster })
+        Ok(Self { store, applied_at_start, cluster })
     }
 
     fn get(&self, name: &str) -> Outcome<String> {
@@ -53,10 +53,10 @@ impl StateMachine for Texts {
     /// A name and its new text.
     type Command = (String, String);
     type Response = ();
-    type Snapshot = Image;
+    type Snapshot = TextsSnapshot;
 
     fn applied(&self) -> Option<Index> {
-        Some(Index(self.found))
+        Some(Index(self.applied_at_start))
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {
@@ -72,7 +72,7 @@ impl StateMachine for Texts {
         store().map(|()| self.cluster = id).map_err(|error| Failure(error.to_string()))
     }
 
-    /// Applies one entry, in one transaction: its changes and its index become durable together.
+    /// Applies the commands of an entry in a single transaction, so that its changes and its index become durable together.
     fn apply_batch(
         &mut self,
         commands: impl Iterator<Item = Result<(ApplyContext, Self::Command), Failure>>,
@@ -84,7 +84,7 @@ impl StateMachine for Texts {
                 let (at, (name, text)) = command?;
                 entry.open_table(TEXTS)?.insert(&*name, &*text)?;
                 entry.open_table(APPLIED)?.insert((), at.index.0)?;
-                reply(()); // before the commit, for the log has the entry already
+                reply(()); // safe before the commit, because the entry is durable in the log
             }
             Ok(entry.commit()?)
         };
@@ -95,8 +95,8 @@ impl StateMachine for Texts {
         self.apply_batch([Ok((at, command))].into_iter(), drop).expect("the node applies whole entries");
     }
 
-    fn snapshot(&self) -> Image {
-        Image(self.store.begin_read())
+    fn snapshot(&self) -> TextsSnapshot {
+        TextsSnapshot(self.store.begin_read())
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
@@ -115,10 +115,10 @@ impl StateMachine for Texts {
     }
 }
 
-/// The state of one moment, whatever changes later.
-struct Image(Result<ReadTransaction, TransactionError>);
+/// A read transaction, which is a point-in-time view of the database.
+struct TextsSnapshot(Result<ReadTransaction, TransactionError>);
 
-impl Snapshot for Image {
+impl Snapshot for TextsSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         let write = || -> Outcome<()> {
             let state = self.0?;
@@ -143,13 +143,13 @@ async fn main() -> Outcome<()> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let mut arguments = std::env::args().skip(1);
     let id: u64 = arguments.next().ok_or("the first argument is the member's id")?.parse()?;
-    let folder = PathBuf::from(arguments.next().ok_or("the second is the folder for its data")?);
+    let directory = PathBuf::from(arguments.next().ok_or("the second is its data directory")?);
     let peers: Vec<(u64, String)> = (1..).zip(arguments).collect();
-    let log = FileLog::open(folder.join("log"))?;
-    let path = folder.join("texts.redb");
+    let log = FileLog::open(directory.join("log"))?;
+    let path = directory.join("texts.redb");
     File::options().create(true).append(true).mode(0o600).open(&path)?; // redb would let all users read the file
     let texts = Texts::new(Database::create(path)?)?;
-    println!("the store holds everything up to entry {}", texts.found);
+    println!("the store holds everything up to entry {}", texts.applied_at_start);
     let node = Node::builder("texts", id, peers.iter().map(|peer| peer.0), texts)
         .engine::<Raft>()
         .storage(log)
@@ -168,7 +168,7 @@ async fn main() -> Outcome<()> {
 }
 
 #[test]
-fn it_keeps_the_promises_of_a_state_machine() {
+fn disk_state_passes_conformance_suite() {
     let store = || Database::builder().create_with_backend(redb::backends::InMemoryBackend::new());
     let commands = || (0..9).map(|n| ((n % 4).to_string(), n.to_string())).collect();
     testkit::conformance::state_machine(|| Texts::new(store().expect("memory")).expect("tables"), commands);

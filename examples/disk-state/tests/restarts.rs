@@ -1,4 +1,4 @@
-//! Three members in processes of their own: one is killed, then all. None starts from nothing, and none has forgotten anything.
+//! Kills 1 of 3 member processes, and then all. Each member restarts from its database, and no write is lost.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -13,28 +13,29 @@ struct Member {
     process: Child,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
-    /// The last entry that its store held when it started.
-    found: u64,
+    /// The applied index that the member's database had at startup.
+    applied_at_start: u64,
 }
 
 impl Member {
-    fn start(id: usize, folder: &Path, peers: &[String]) -> Self {
+    fn start(id: usize, directory: &Path, peers: &[String]) -> Self {
         let mut program = Command::new(env!("CARGO_BIN_EXE_disk-state"));
-        program.arg(id.to_string()).arg(folder.join(id.to_string())).args(peers);
+        program.arg(id.to_string()).arg(directory.join(id.to_string())).args(peers);
         let mut process = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
         let mut output = BufReader::new(output).lines();
-        let first = output.next().expect("it starts").unwrap();
-        let found = first.strip_prefix("the store holds everything up to entry ").unwrap().parse().unwrap();
-        Self { process, input, output, found }
+        let first = output.next().expect("the start succeeds").unwrap();
+        let applied_at_start =
+            first.strip_prefix("the store holds everything up to entry ").unwrap().parse().unwrap();
+        Self { process, input, output, applied_at_start }
     }
 
-    /// Types a line until this is the answer: after a leader's death it takes a moment.
-    fn type_until(&mut self, line: &str, expected: &str) {
+    /// Sends `line` until the response is `expected`. Retries, because an election may be in progress.
+    fn send_until(&mut self, line: &str, expected: &str) {
         let mut answer = String::new();
         for _ in 0..10 {
             writeln!(self.input, "{line}").unwrap();
-            answer = self.output.next().expect("it runs").unwrap();
+            answer = self.output.next().expect("the process runs").unwrap();
             if answer == expected {
                 return;
             }
@@ -52,26 +53,26 @@ impl Drop for Member {
 }
 
 #[test]
-fn the_store_survives_kills_and_is_not_filled_again() {
-    let folder = tempfile::tempdir().unwrap();
+fn members_after_kill_restart_from_database() {
+    let directory = tempfile::tempdir().unwrap();
     let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let peers = ports.map(|port| port.local_addr().unwrap().to_string());
-    let start = |id| Member::start(id, folder.path(), &peers);
+    let start = |id| Member::start(id, directory.path(), &peers);
 
     let [mut one, mut two, three] = [1, 2, 3].map(start);
-    assert_eq!([one.found, two.found, three.found], [0; 3]);
-    one.type_until("greeting hello", "set");
-    two.type_until("greeting", "hello");
+    assert_eq!([one.applied_at_start, two.applied_at_start, three.applied_at_start], [0; 3]);
+    one.send_until("greeting hello", "set");
+    two.send_until("greeting", "hello");
     drop(three);
     for number in 0..10 {
-        two.type_until(&format!("greeting hello {number}"), "set");
+        two.send_until(&format!("greeting hello {number}"), "set");
     }
     drop((one, two));
 
     let mut members = [1, 2, 3].map(start);
-    assert!(members[1].found > members[2].found, "the third one missed something");
+    assert!(members[1].applied_at_start > members[2].applied_at_start, "the third one missed something");
     for member in &mut members {
-        member.type_until("greeting", "hello 9");
+        member.send_until("greeting", "hello 9");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A service with an HTTP interface on three processes. Any of them takes any request, and one may die.
+//! An HTTP service on 3 processes. Every process accepts every request, and 1 process may fail.
 //!
 //! ```text
 //! cargo run -p http-service -- 1 --http 127.0.0.1:8001 --data /tmp/settings-1
@@ -7,7 +7,7 @@
 //! curl localhost:8003/settings/theme
 //! ```
 //!
-//! A write names the version that it replaces, so it takes effect once, even if a client that got no answer sends it again.
+//! A write names the version that it replaces. So the write takes effect at most once, even if a client retries after a lost response.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,7 +35,7 @@ struct Setting {
 impl StateMachine for Settings {
     /// A name, and the new value with the version that it replaces.
     type Command = (String, Setting);
-    /// The new setting; or the current one, if that has another version.
+    /// The new setting, or the current setting if the versions differ.
     type Response = Result<Setting, Setting>;
 
     fn apply(&mut self, _at: ApplyContext, (name, mut setting): Self::Command) -> Self::Response {
@@ -51,9 +51,9 @@ impl StateMachine for Settings {
     snapshot_with_serde!(nonblocking);
 }
 
-type Answer = Result<(StatusCode, Json<Setting>), Problem>;
+type HttpResult = Result<(StatusCode, Json<Setting>), HttpError>;
 
-async fn read(State(node): State<Node<Settings>>, Path(name): Path<String>) -> Answer {
+async fn read(State(node): State<Node<Settings>>, Path(name): Path<String>) -> HttpResult {
     let setting = node.read(move |settings| settings.0.get(&name).cloned()).await?;
     let status = if setting.is_some() { StatusCode::OK } else { StatusCode::NOT_FOUND };
     Ok((status, Json(setting.unwrap_or_default())))
@@ -61,7 +61,7 @@ async fn read(State(node): State<Node<Settings>>, Path(name): Path<String>) -> A
 
 type Body = Result<Json<Setting>, JsonRejection>;
 
-async fn write(State(node): State<Node<Settings>>, Path(name): Path<String>, body: Body) -> Answer {
+async fn write(State(node): State<Node<Settings>>, Path(name): Path<String>, body: Body) -> HttpResult {
     let Json(setting) = body?;
     Ok(match node.propose((name, setting)).await? {
         Ok(written) => (StatusCode::OK, Json(written)),
@@ -69,7 +69,7 @@ async fn write(State(node): State<Node<Settings>>, Path(name): Path<String>, bod
     })
 }
 
-/// For load balancers: whether this member can serve.
+/// Reports to load balancers whether this member can serve requests.
 async fn health(State(node): State<Node<Settings>>) -> (StatusCode, Json<Value>) {
     match node.status().why_no_leader() {
         None => (StatusCode::OK, Json(json!({ "leader": node.known_leader() }))),
@@ -77,31 +77,31 @@ async fn health(State(node): State<Node<Settings>>) -> (StatusCode, Json<Value>)
     }
 }
 
-/// Why a request has no answer. The status tells the client whether it happened, and whether to send it again.
-struct Problem(StatusCode, String);
+/// An error response. The status code shows whether the request may have been applied, and whether to retry.
+struct HttpError(StatusCode, String);
 
-impl From<Error> for Problem {
+impl From<Error> for HttpError {
     fn from(error: Error) -> Self {
         let status = match error {
-            // It may have happened. Send it again: the version lets it happen only once.
+            // Possibly applied. A retry is safe, because of the version.
             _ if error.may_have_happened() => StatusCode::GATEWAY_TIMEOUT,
-            // It did not happen, and would not the next time.
+            // Not applied, and a retry would fail too.
             Error::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Error::Refused { .. } => StatusCode::NOT_IMPLEMENTED,
-            // It did not happen. Send it again, to any member.
+            // Not applied. The client may retry on any member.
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self(status, error.to_string())
     }
 }
 
-impl From<JsonRejection> for Problem {
+impl From<JsonRejection> for HttpError {
     fn from(rejection: JsonRejection) -> Self {
         Self(rejection.status(), rejection.body_text())
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "error": self.1 }))).into_response()
     }
@@ -110,15 +110,15 @@ impl IntoResponse for Problem {
 #[derive(Parser)]
 #[command(version)]
 struct Options {
-    /// Which of the peers this member is, counted from 1
+    /// The position of this member in --peers, counted from 1
     id: u64,
-    /// Where it serves HTTP
+    /// The address for HTTP
     #[arg(long)]
     http: String,
-    /// The folder for its data
+    /// The data directory
     #[arg(long)]
     data: PathBuf,
-    /// Where the members reach each other. Keep these ports private, or use `quorate::Tls`
+    /// The addresses at which the members reach each other. Keep these ports private, or use `quorate::Tls`
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     peers: Vec<String>,
 }

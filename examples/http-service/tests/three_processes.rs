@@ -1,4 +1,4 @@
-//! Three members in processes of their own, with clients that speak HTTP: one is killed, then all.
+//! Sends HTTP requests to 3 member processes, while 1 member is killed and then all are restarted.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -17,15 +17,15 @@ struct Member {
 }
 
 impl Member {
-    fn start(id: usize, folder: &Path, peers: &[String], http: &[String]) -> Self {
+    fn start(id: usize, directory: &Path, peers: &[String], http: &[String]) -> Self {
         let http = http[id - 1].clone();
         let mut program = Command::new(env!("CARGO_BIN_EXE_http-service"));
         program.args([&id.to_string(), "--http", &http, "--peers", &peers.join(",")]);
-        let process = program.arg("--data").arg(folder.join(id.to_string())).spawn().unwrap();
+        let process = program.arg("--data").arg(directory.join(id.to_string())).spawn().unwrap();
         Self { process, http }
     }
 
-    /// Sends a request until it is answered with another status than 503, which says that it did not happen.
+    /// Sends a request, and retries on status 503, which means that the request was not applied.
     fn send(&self, method: &str, path: &str, body: &str) -> (u16, Value) {
         for _ in 0..50 {
             match self.try_send(method, path, body) {
@@ -36,7 +36,7 @@ impl Member {
         panic!("{method} {path} has no answer");
     }
 
-    /// `None` while the member does not listen yet.
+    /// Sends a request once. Returns `None` if the member is not listening yet.
     fn try_send(&self, method: &str, path: &str, body: &str) -> Option<(u16, Value)> {
         let mut socket = TcpStream::connect(&self.http).ok()?;
         let length = body.len();
@@ -54,7 +54,7 @@ impl Member {
         Some((status, serde_json::from_str(body).expect("JSON")))
     }
 
-    /// Stops it as an operator does.
+    /// Stops the member with SIGTERM, and asserts that it exits successfully.
     fn stop(mut self) {
         let asked = Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
         assert!(asked.success() && self.process.wait().unwrap().success(), "it ends in good order");
@@ -81,12 +81,12 @@ fn setting(value: &str, version: u64) -> Value {
 }
 
 #[test]
-fn settings_survive_a_killed_member_and_a_restart_of_all() {
-    let folder = tempfile::tempdir().unwrap();
+fn settings_survive_kill_and_full_restart() {
+    let directory = tempfile::tempdir().unwrap();
     let ports = [(); 6].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let addresses = ports.map(|port| port.local_addr().unwrap().to_string());
     let (peers, http) = addresses.split_at(3);
-    let start = |id| Member::start(id, folder.path(), peers, http);
+    let start = |id| Member::start(id, directory.path(), peers, http);
 
     let [one, two, three] = [1, 2, 3].map(start);
     assert_eq!(one.put("dark", 0), (200, setting("dark", 1)));
@@ -100,7 +100,7 @@ fn settings_survive_a_killed_member_and_a_restart_of_all() {
     drop(one);
     let mut answer = two.put("light", 1);
     while answer.0 == 504 {
-        // It may have happened. The same write again does no harm: it is refused then, with the setting that it made.
+        // The write may have been applied. In that case the retry is rejected, and its response contains the written setting.
         answer = two.put("light", 1);
     }
     assert_eq!(answer.1, setting("light", 2));

@@ -1,4 +1,4 @@
-//! Log lines, those of real nodes among them.
+//! Tests with handwritten, corrupted and real log lines.
 
 use std::fs;
 use std::io::Write;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use ::tests::browser::Browser;
 use ::tests::sum::Sum;
 use clap::Parser;
-use quorate::{Node, local};
+use quorate::{LocalNetwork, MemoryLog, Node, Raft};
 use serde_json::json;
 use testkit::Random;
 
@@ -24,10 +24,10 @@ const LOST: &str = r#"{"timestamp":"2026-03-01T12:00:00.000001Z","level":"INFO",
 const FLAT: &str = r#"{"timestamp":"2026-03-01T13:00:00.5+01:00","level":"WARN","message":"the disk is full","node":3,"target":"node"}"#;
 
 #[test]
-fn log_lines_of_several_nodes_become_one_recording() {
+fn logs_of_several_nodes_merge_into_one_recording() {
     let logs = [format!("{LEADER}\nnot JSON\n"), format!("{LOST}\n{FLAT}")];
-    let (recording, passed_over) = recording_of(logs.iter().map(String::as_bytes)).unwrap();
-    assert_eq!(passed_over, 1);
+    let (recording, skipped) = recording_of(logs.iter().map(String::as_bytes)).unwrap();
+    assert_eq!(skipped, 1);
     let lines = parsed(&recording);
     assert_eq!(
         (&lines[0]["began"], &lines[0]["nodes"]),
@@ -46,7 +46,7 @@ fn log_lines_of_several_nodes_become_one_recording() {
 }
 
 #[test]
-fn a_node_that_was_killed_ended_when_the_others_lost_it() {
+fn killed_node_stops_at_time_of_lost_connection() {
     let line = |second: u64, node: u64, fields: &str| {
         format!(r#"{{"timestamp":"2026-03-01T12:00:{second:02}Z","node":{node},{fields}}}"#)
     };
@@ -66,15 +66,15 @@ fn a_node_that_was_killed_ended_when_the_others_lost_it() {
 }
 
 #[test]
-fn a_line_without_an_end_in_sight_is_passed_over() {
+fn overlong_line_is_skipped() {
     let long = FLAT.replace("full", &"l".repeat(LINE_BYTES_MAX));
-    let (recording, passed_over) = recording_of([format!("{long}\n{LEADER}").as_bytes()]).unwrap();
-    assert_eq!((passed_over, recording.events().len()), (1, 1));
+    let (recording, skipped) = recording_of([format!("{long}\n{LEADER}").as_bytes()]).unwrap();
+    assert_eq!((skipped, recording.events().len()), (1, 1));
 }
 
 const STARTS: &str = r#"{"timestamp":"2026-03-01T12:00:01Z","node":2,"role":"follower","starts":true}"#;
 
-/// What is put in the place of a number or a text.
+/// Unusual JSON values with which [`damaged`] replaces a field.
 const ODD: [&str; 14] = [
     "null",
     "[{}]",
@@ -92,7 +92,7 @@ const ODD: [&str; 14] = [
     r#""2026-03-01T9223372036854775807:00:00Z""#,
 ];
 
-/// The line with another value in some field, or with other bytes.
+/// Returns `line` truncated, with a changed byte, or with an unusual value in a field.
 fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
     let mut bytes = line.as_bytes().to_vec();
     let at = random.below(bytes.len() as u64) as usize;
@@ -112,8 +112,8 @@ fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
 }
 
 #[test]
-fn every_line_is_drawn_or_counted_whatever_damage_is_beside_it() {
-    let (mut drawn_though_damaged, mut all_passed_over) = (0, 0);
+fn corrupted_logs_every_line_is_drawn_or_skipped() {
+    let (mut drawn_though_damaged, mut all_skipped) = (0, 0);
     for seed in 0..500 {
         let (mut random, mut logs, mut whole) = (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
         let count = random.below(20);
@@ -128,10 +128,10 @@ fn every_line_is_drawn_or_counted_whatever_damage_is_beside_it() {
             }
             log.push(b'\n');
         }
-        let (recording, passed_over) = recording_of(logs.iter().map(Vec::as_slice)).unwrap();
+        let (recording, skipped) = recording_of(logs.iter().map(Vec::as_slice)).unwrap();
         let mut texts: Vec<_> = recording.events().map(|event| &event.text).collect();
-        texts.retain(|text| !text.starts_with("has ended without a word"));
-        assert_eq!(texts.len() as u64 + passed_over, count, "seed {seed}");
+        texts.retain(|text| !text.starts_with("stopped without a log line"));
+        assert_eq!(texts.len() as u64 + skipped, count, "seed {seed}");
         for text in &whole {
             let at = texts.iter().position(|drawn| *drawn == text);
             texts.swap_remove(at.unwrap_or_else(|| panic!("seed {seed}: {text} is missing")));
@@ -141,12 +141,12 @@ fn every_line_is_drawn_or_counted_whatever_damage_is_beside_it() {
         assert_eq!(parsed(&recording).len(), 1 + times.len(), "seed {seed}");
         assert!(!recording.lines().contains('<'), "seed {seed}: a log's text could end the page's script");
         drawn_though_damaged += texts.len();
-        all_passed_over += passed_over;
+        all_skipped += skipped;
     }
-    assert!(drawn_though_damaged > 500 && all_passed_over > 500, "{drawn_though_damaged}, {all_passed_over}");
+    assert!(drawn_though_damaged > 500 && all_skipped > 500, "{drawn_though_damaged}, {all_skipped}");
 }
 
-/// A log that is kept in memory.
+/// An in-memory writer for log lines.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -160,17 +160,20 @@ impl Write for Log {
     }
 }
 
-/// Current thread: the log is this thread's.
+/// Needs the current-thread runtime, because the subscriber is thread-local.
 #[tokio::test]
-async fn real_nodes_show_who_led_when() {
+async fn real_node_logs_show_leaders_in_order() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().json().with_writer(move || writer.clone()).finish();
-    // With a single subscriber, another test's thread could switch a line off for all.
+    // With a single subscriber, the thread of another test could disable a callsite for all threads.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(subscriber);
-    let nodes: [Node<Sum>; 3] =
-        local::cluster_with::<quorate::Raft, _, 3>(Sum::default, &quorate::Options::default()).unwrap();
+    let network = LocalNetwork::new();
+    let nodes: [Node<Sum>; 3] = [1, 2, 3_u64].map(|id| {
+        let builder = Node::builder("local", id, 1..=3_u64, Sum::default()).engine::<Raft>();
+        builder.storage(MemoryLog::new()).transport(network.transport(id)).start().unwrap()
+    });
     nodes[0].propose(1).await.unwrap();
     let first = nodes[0].wait_for_leader().await.unwrap();
     let at = nodes.iter().position(|node| node.id() == first).unwrap();
@@ -180,8 +183,8 @@ async fn real_nodes_show_who_led_when() {
     let second = rest.wait_for_leader().await.unwrap();
 
     let log = log.0.lock().unwrap().clone();
-    let (recording, passed_over) = recording_of([&log[..]]).unwrap();
-    assert_eq!((passed_over, recording.nodes().len()), (0, 3));
+    let (recording, skipped) = recording_of([&log[..]]).unwrap();
+    assert_eq!((skipped, recording.nodes().len()), (0, 3));
     let led: Vec<_> = recording.events().filter(|event| event.role == Some("leader")).collect();
     let leaders: Vec<_> = led.iter().filter_map(|event| event.node).collect();
     assert_eq!(leaders, [first.0, second.0], "{led:?}");
@@ -190,26 +193,26 @@ async fn real_nodes_show_who_led_when() {
     assert_eq!(starts.count(), 3);
 
     let page = page_of(&log);
-    let Some(mut browser) = Browser::start("real_nodes_show_who_led_when") else { return };
-    let shown = browser.run(&page, WHO_LED);
+    let Some(mut browser) = Browser::start("real_node_logs_show_leaders_in_order") else { return };
+    let shown = browser.run(&page, LEADERS_SCRIPT);
     assert_eq!(
         shown,
         json!(["Log lines of 3 nodes", true, [format!("node {first}"), format!("node {second}")]])
     );
 }
 
-/// The page that the program writes for this log.
+/// Runs the program on `log`, and returns the page.
 fn page_of(log: &[u8]) -> String {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [from, to] =
-        ["nodes.log", "incident.html"].map(|name| folder.path().join(name).display().to_string());
+        ["nodes.log", "incident.html"].map(|name| directory.path().join(name).display().to_string());
     fs::write(&from, log).unwrap();
     draw(&Arguments::parse_from(["incident", "--html", &to, &from])).unwrap();
     fs::read_to_string(to).unwrap()
 }
 
-/// Walks through all events by keyboard. Returns the title, whether anything is drawn, and the nodes that are shown as leaders, in turn.
-const WHO_LED: &str = r#"
+/// A script that steps through all events by keyboard. Returns the title, whether anything is drawn, and the leaders in order.
+const LEADERS_SCRIPT: &str = r#"
     const timeline = document.getElementById("timeline");
     const press = (key) => timeline.dispatchEvent(new KeyboardEvent("keydown", { key, bubbles: true, cancelable: true }));
     const led = new Set();
