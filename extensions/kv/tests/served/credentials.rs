@@ -68,7 +68,7 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
 fn assert_start_fails(command: &mut Command, words: &[&str]) {
     let output = output_of(command).expect_err("the member fails to start");
     assert!(output.starts_with("kv: node 3: "), "{output}");
-    assert_eq!(output.lines().count(), 1, "one sentence: {output}");
+    assert_eq!(output.lines().count(), 1, "a single line: {output}");
     for words in words {
         assert!(output.contains(words), "{output:?} lacks {words:?}");
     }
