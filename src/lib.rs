@@ -227,7 +227,7 @@ pub use paxos::{MultiPaxos, MultiPaxosConfig, Options as MultiPaxosOptions};
 #[cfg(feature = "paxos")]
 pub use paxos::{Paxos, PaxosConfig, single::Options as PaxosOptions};
 #[cfg(feature = "raft")]
-pub use raft::{Options as RaftOptions, Raft, RaftConfig};
+pub use raft::{Raft, RaftConfig, RaftConfig as RaftOptions};
 #[cfg(feature = "paxos")]
 pub use registers::{self, RegistersConfig};
 #[cfg(feature = "file")]

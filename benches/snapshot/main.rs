@@ -1,7 +1,7 @@
 //! How much writes slow down, and memory grows, while a large state is snapshotted and sent to a new member.
 //!
 //! `cargo bench --bench snapshot` runs three members over TCP with files, each a process of its own. All hold the state in memory, in the
-//! store of `examples/kv`, and one of them leads and is written to at a fixed rate. In turn, nothing else happens for a while; the same
+//! store of `extensions/kv`, and one of them leads and is written to at a fixed rate. In turn, nothing else happens for a while; the same
 //! bytes move at the same rate, without us; and the leader takes a snapshot and sends it to a new member, which ends with all of it in its
 //! memory. It prints the p99 of the writes in all three; how far the memory of the sender grew, beside what was overwritten while the
 //! snapshot was being taken; and what the receiver took beyond the state.
@@ -15,7 +15,7 @@
 mod backup;
 mod courier;
 #[allow(dead_code, unused_imports, unreachable_pub, reason = "the store is all of it; what serves it is not")]
-#[path = "../../examples/kv"]
+#[path = "../../extensions/kv/src/state"]
 mod kv {
     pub(crate) mod command;
     pub(crate) mod expiry;
@@ -36,7 +36,7 @@ mod trial;
 use benches::Failure;
 use benches::median::median;
 use benches::process::number;
-use kv::{command, expiry, glob, integer, keyspace, snapshot, store};
+use kv::{command, store};
 use state::State;
 use trial::{Cluster, Transfer};
 

@@ -69,7 +69,7 @@ fn weigh(from: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Starts a node with the options of `examples/kv`, but for when it takes snapshots and how fast it sends them.
+/// Starts a node with the options of `extensions/kv`, but for when it takes snapshots and how fast it sends them.
 async fn start(
     id: u64,
     folder: &Path,

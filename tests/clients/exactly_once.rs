@@ -1,7 +1,7 @@
 //! Commands of clients, through everything that goes wrong.
 //!
 //! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test clients exactly_once` is the long form of the first test. Members
-//! are stopped here and not killed: `examples/kv/tests/served/exactly_once.rs` does the same to processes.
+//! are stopped here and not killed: `extensions/kv/tests/served/exactly_once.rs` does the same to processes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use crate::suites::TestBuild;
 /// Runs client libraries of Redis against quorate-kv.
 pub(crate) fn redis_clients(project: &Project) -> Result<()> {
     let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
-    run_skippable(cmd!(sh, "examples/kv/compat/run --engine raft {programs}/quorate-kv"))
+    run_skippable(cmd!(sh, "extensions/kv/compat/run --engine raft {programs}/quorate-kv"))
 }
 
 /// Compares quorate-etcd with etcd, as etcd's clients see them.

@@ -37,9 +37,9 @@ mod tests {
     fn remedies_in_library_messages_become_cli_options() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let source = |name| fs::read_to_string(directory.join(name)).expect("the source is there");
-        let message = source("storage-file/src/copy_guard.rs")
-            + &source("storage-file/src/segment.rs")
-            + &source("client/src/listener.rs")
+        let message = source("storage-file/src/format/copy_guard.rs")
+            + &source("storage-file/src/format/segment.rs")
+            + &source("client/src/server/listener.rs")
             + &source("extensions/status-page/src/server.rs");
         for (code, option) in REMEDIES {
             assert!(message.contains(code), "no library message contains {code}");

@@ -57,9 +57,9 @@ impl MultiPaxos {
             return Err(Refusal::Invalid(QUORUMS));
         }
         if self.change.changes_voters(self.configurations.newest()) {
-            return Err(MembershipChange::UNDER_WAY);
+            return Err(MembershipChange::IN_PROGRESS);
         }
-        if self.change.is_under_way() || self.is_change_open() || !self.is_settled() {
+        if self.change.is_in_progress() || self.is_change_open() || !self.is_settled() {
             return Err(MembershipChange::ENDING); // possibly the change of an earlier leader
         }
         if leading.barrier().is_none() || self.transfer.is_under_way() {
@@ -189,7 +189,7 @@ impl MultiPaxos {
             self.place_membership(effects);
         }
         let is_voter = self.configurations.keeps_vote();
-        if !self.change.is_under_way() && is_voter {
+        if !self.change.is_in_progress() && is_voter {
             return; // the common case
         }
         let late = self.find_late();
@@ -200,7 +200,7 @@ impl MultiPaxos {
             self.propose_membership(proposal, next);
             self.place_membership(effects);
         }
-        if !self.change.is_under_way() && !is_voter && !self.is_change_open() {
+        if !self.change.is_in_progress() && !is_voter && !self.is_change_open() {
             let target = self.transfer_target();
             if self.transfer.retire(target, self.timers.now, &self.timers.timing) {
                 self.step_down(effects);

@@ -57,7 +57,7 @@ impl MultiPaxos {
             State::Proposing(_) => false,
         };
         if let Some(place) = place.filter(|_| waits) {
-            self.timers.hasten(place);
+            self.timers.campaign_early(place);
         }
     }
 

@@ -150,7 +150,7 @@ impl MultiPaxos {
         if !was_active {
             self.timers.draw_election();
         }
-        self.timers.hear_leader();
+        self.timers.record_leader_contact();
         if self.lease.is_some() {
             self.grant_lease();
         }

@@ -236,7 +236,7 @@ impl Engine for MultiPaxos {
             return Some(true);
         }
         let peer = leading.peer(member)?;
-        self.timers.hears_replica(peer.last_response.0, peer.contact.0)
+        self.timers.is_replica_reachable(peer.last_response.0, peer.contact.0)
     }
 
     fn commit_quorum(&self) -> usize {
@@ -257,7 +257,7 @@ impl Engine for MultiPaxos {
 
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let waits = matches!(&self.state, State::Following(following) if !following.leader_active);
-        self.timers.hasten_only_first(now, is_first && waits);
+        self.timers.campaign_early_if_first(now, is_first && waits);
     }
 
     fn check(&self) -> u64 {

@@ -28,7 +28,7 @@ impl MultiPaxos {
                     && leading.queue.is_empty()
                     && leading.membership.is_none()
                     && leading.reads.is_empty()
-                    && !self.change.is_under_way()
+                    && !self.change.is_in_progress()
                     && !self.transfer.is_under_way()
                     && leading.peers.iter().all(needs_nothing)
             }
@@ -51,7 +51,7 @@ impl MultiPaxos {
             State::Following(following)
                 if following.leader_active && self.acceptor.promised().node == member =>
             {
-                self.timers.hear_pulse(at, (self.node, member), self.configurations.in_force());
+                self.timers.record_host_heartbeat(at, (self.node, member), self.configurations.in_force());
             }
             State::Proposing(leading) => {
                 // A lagging member may have no replica on its host. Renewing its contact would prevent quiescence for ever.

@@ -81,9 +81,9 @@ fn snapshots() {
     let flaws = [
         (ShelfFlaw::ShowsUnfinished, "SnapshotStorage promise 1 (All or nothing)"),
         (ShelfFlaw::LastFinishedWins, "SnapshotStorage promise 2 (Newest wins)"),
-        (ShelfFlaw::PullsFromReaders, "SnapshotStorage promise 4 (A reader stays whole)"),
+        (ShelfFlaw::PullsFromReaders, "SnapshotStorage promise 4 (Stable readers)"),
         (ShelfFlaw::ReadsTooMuch, "SnapshotReader::read_at (bounds)"),
-        (ShelfFlaw::MixesDisks, "SnapshotStorage promise 5 (Gone on with as it was)"),
+        (ShelfFlaw::MixesDisks, "SnapshotStorage promise 5 (Resumed unchanged)"),
     ];
     for (flaw, promise) in flaws {
         assert_breaks(promise, snapshots_with(flaw));

@@ -104,15 +104,15 @@ impl Transport for Meddled {
 #[ignore = "takes long"]
 async fn each_is_reported_by_its_promise() {
     let flaws = [
-        (Flaw::Alters, "Transport promise 1 (Nothing invented)"),
-        (Flaw::JoinsParts, "Transport promise 1 (Nothing invented)"),
-        (Flaw::MistakesSender, "Transport promise 1 (Nothing invented)"),
+        (Flaw::Alters, "Transport promise 1 (Integrity)"),
+        (Flaw::JoinsParts, "Transport promise 1 (Integrity)"),
+        (Flaw::MistakesSender, "Transport promise 1 (Integrity)"),
         (Flaw::Reorders, "Transport promise 2 (a good one keeps order"),
         (Flaw::Loses, "Transport promise 2 (a good one keeps order"),
         (Flaw::HasNoEnd, "Transport promise 3 (Bounded)"),
         (Flaw::OneLane, "Transport promise 4 (Lanes)"),
-        (Flaw::TakesStrangers, "Transport promise 5 (Strangers are refused)"),
-        (Flaw::RefusesInSilence, "Transport promise 5 (Strangers are refused)"),
+        (Flaw::TakesStrangers, "Transport promise 5 (Foreign nodes are rejected)"),
+        (Flaw::RefusesInSilence, "Transport promise 5 (Foreign nodes are rejected)"),
         (Flaw::KnowsEverybody, "Transport::send (a frame for an unknown peer is refused)"),
     ];
     for (flaw, promise) in flaws {

@@ -1,4 +1,4 @@
-//! etcd and `examples/kv`, each over its own protocol: puts and linearizable gets. `cargo xtask bench etcd` starts both and calls this.
+//! etcd and `extensions/kv`, each over its own protocol: puts and linearizable gets. `cargo xtask bench etcd` starts both and calls this.
 
 mod etcd;
 mod redis;
@@ -22,7 +22,7 @@ struct Options {
     /// The members of etcd, such as 127.0.0.1:2379.
     #[arg(long, value_delimiter = ',', required = true)]
     etcd: Vec<String>,
-    /// The members of `examples/kv`, where clients connect.
+    /// The members of `extensions/kv`, where clients connect.
     #[arg(long, value_delimiter = ',', required = true)]
     kv: Vec<String>,
     /// A redis-server that is alone, if there is one: what a server of this protocol can do here at best. The ceiling of kv is
@@ -125,7 +125,7 @@ fn main() -> Result<(), Failure> {
         options.rounds
     );
     println!(
-        "| requests | clients | etcd | quorate examples/kv | ratio | redis-server alone, in memory | its ratio | kv / redis-server \
+        "| requests | clients | etcd | quorate-kv | ratio | redis-server alone, in memory | its ratio | kv / redis-server \
          | ceiling | kv / ceiling |\n|---|---|---|---|---|---|---|---|---|---|"
     );
     // The ceiling keeps nothing that could be read.

@@ -1,4 +1,4 @@
-//! The ceiling of `examples/kv`: a server of the Redis protocol that hands each `SET` to the [`Ceiling`], and keeps nothing. As in kv, each
+//! The ceiling of `extensions/kv`: a server of the Redis protocol that hands each `SET` to the [`Ceiling`], and keeps nothing. As in kv, each
 //! of its three nodes is a process with a runtime of one thread.
 
 use std::io::{self, BufRead};
