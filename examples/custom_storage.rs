@@ -14,11 +14,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate::{
-    ApplyContext, Batch, Entry, Generation, Identity, Index, LocalNetwork, LogSummary, Membership, Node,
-    NodeId, Op, Recovered, Simple, SimpleLog, SnapshotMark, StateMachine, StorageError, StoreId, record,
-    snapshot_with_serde,
-};
+use quorate::admin::Membership;
+use quorate::engine::{Batch, Entry, Generation, LogSummary, Op, SnapshotMark};
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::runtime::StoreId;
+use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError, record};
+use quorate::{ApplyContext, Node, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 struct OneFile(PathBuf, Mutex<Contents>);

@@ -4,10 +4,11 @@
 use std::{collections::BTreeMap, error::Error, fs, io, path::PathBuf, sync::Arc, task, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
+use quorate::transport::Transport;
 use quorate::transport::{
     Frame, Identity, Lane, PROTOCOL_VERSION, SendError, TransportError, TransportEvent,
 };
-use quorate::{ApplyContext, FileLog, Node, NodeId, StateMachine, Transport, snapshot_with_serde};
+use quorate::{ApplyContext, FileLog, Node, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};

@@ -27,10 +27,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate::{
-    ApplyContext, Client, ClientConfig, ClientListenerConfig, FileLog, Node, Queryable, Remote, StateMachine,
-    Tcp, snapshot_with_serde,
-};
+use quorate::client::Remote;
+use quorate::config::{ClientConfig, ClientListenerConfig};
+use quorate::{ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};

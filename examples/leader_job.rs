@@ -7,9 +7,10 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate::{
-    ApplyContext, Generation, LocalNetwork, MemoryLog, Node, Raft, Role, StateMachine, snapshot_with_serde,
-};
+use quorate::engine::Generation;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::runtime::Role;
+use quorate::{ApplyContext, Node, Raft, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

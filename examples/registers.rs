@@ -11,7 +11,8 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use bytes::Bytes;
 use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
-use quorate::{FileLog, SystemClock, Tcp};
+use quorate::transport::SystemClock;
+use quorate::{FileLog, Tcp};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 

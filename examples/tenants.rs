@@ -4,8 +4,11 @@
 use std::error::Error;
 use std::path::Path;
 
-use quorate::{ApplyContext, Client, ClientAccess, ClientConfig, ClientListener, ClientListenerConfig};
-use quorate::{GroupId, Host, Queryable, SharedFileLog, StateMachine, Tcp, snapshot_with_serde};
+use quorate::client::ClientAccess;
+use quorate::config::{ClientConfig, ClientListenerConfig};
+use quorate::host::{GroupId, SharedFileLog};
+use quorate::{ApplyContext, Client, ClientListener};
+use quorate::{Host, Queryable, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 type Fallible<T> = Result<T, Box<dyn Error>>;

@@ -1,4 +1,6 @@
-//! [`AutoEngine`]: the engine of a node for which none is named.
+//! [`AutoEngine`]: selects the engine of a node whose service names none.
+
+use std::sync::Once;
 
 use node::{Builder, Choice};
 
@@ -8,12 +10,15 @@ use crate::MultiPaxos;
 use crate::Paxos;
 #[cfg(feature = "raft")]
 use crate::Raft;
-use crate::{DefaultEngine, Engine, EngineName, LogStorage, StartError, StateMachine, Transport};
+use crate::engine::{DefaultEngine, Engine, EngineName};
+use crate::storage::LogStorage;
+use crate::transport::Transport;
+use crate::{StartError, StateMachine};
 
-/// The engine of a node for which none is named: the one whose log is there; where there is none yet, [`DefaultEngine`].
+/// Selects the engine that wrote the node's log, or [`DefaultEngine`] for a new log.
 ///
-/// Cargo unites the features of all that a program links. One that enables another engine therefore never keeps a node
-/// from its log.
+/// Cargo unifies the features of all crates in a program. Because the log decides, a dependency that enables another engine does not prevent
+/// a node from opening its log.
 #[derive(Clone, Copy, Debug)]
 pub struct AutoEngine;
 
@@ -31,19 +36,34 @@ impl Choice for AutoEngine {
             Some(name) if name == MultiPaxos::NAME.0 => builder.engine::<MultiPaxos>().start(),
             #[cfg(feature = "paxos")]
             Some(name) if name == Paxos::NAME.0 => builder.engine::<Paxos>().start(),
-            _ => builder.engine_by_default::<DefaultEngine>().start(),
+            _ => {
+                warn_if_ambiguous();
+                builder.engine_by_default::<DefaultEngine>().start()
+            }
         }
     }
 
     fn name(of_log: Option<&str>) -> Option<EngineName> {
-        let enabled = [
-            #[cfg(feature = "raft")]
-            Raft::NAME,
-            #[cfg(feature = "multi-paxos")]
-            MultiPaxos::NAME,
-            #[cfg(feature = "paxos")]
-            Paxos::NAME,
-        ];
-        Some(enabled.into_iter().find(|name| Some(name.0) == of_log).unwrap_or(DefaultEngine::NAME))
+        Some(ENABLED.iter().copied().find(|name| Some(name.0) == of_log).unwrap_or(DefaultEngine::NAME))
+    }
+}
+
+const ENABLED: &[EngineName] = &[
+    #[cfg(feature = "raft")]
+    Raft::NAME,
+    #[cfg(feature = "multi-paxos")]
+    MultiPaxos::NAME,
+    #[cfg(feature = "paxos")]
+    Paxos::NAME,
+];
+
+/// Warns if this build has several engines. The warning appears once, because a host may start thousands of groups.
+fn warn_if_ambiguous() {
+    static WARNING: Once = Once::new();
+    if ENABLED.len() > 1 {
+        WARNING.call_once(|| {
+            let default = DefaultEngine::NAME;
+            tracing::warn!("this build has several engines, and a new log gets {default} by default; name the engine with `.engine::<E>()`");
+        });
     }
 }

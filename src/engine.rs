@@ -1,9 +1,37 @@
-//! For authors of an engine: what it is asked, and what it asks for.
+//! For authors of an engine: the [`Engine`] trait, its events and effects, and the parts that leaders of several engines share.
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "released paths")]
+pub use consensus_api::Standing;
 #[doc(inline)]
 pub use consensus_api::{
-    After, Batch, Capabilities, CatchUp, DurableState, Effects, Engine, EngineName, EngineStatus, Entry,
-    EntryKind, EntryRange, Event, FlowLimits, Generation, LogSummary, MembershipChange, Message,
-    MessageError, Op, Outcome, Outgoing, PeerProgress, Prng, ProposalId, ReadId, ReadQueue, ReadRound,
-    Refusal, Sent, Setup, SnapshotMark, Time, TrackedLog, TransferRequest, WriteSeq, quorum,
+    After, Batch, Capabilities, CatchUp, DurableState, Effects, ElectionTimers, Engine, EngineName,
+    EngineStatus, Entry, EntryKind, EntryRange, Event, FlowLimits, Generation, Handover, InFlight,
+    Invariants, LogSummary, MembershipChange, Message, MessageError, Op, Outcome, Outgoing, PeerProgress,
+    Prng, ProposalId, ReadId, ReadQueue, ReadRound, Refusal, Sent, Setup, SnapshotMark, Time, TrackedLog,
+    TransferRequest, Window, Wire, WriteSeq, quorum, wire,
 };
+
+#[cfg(feature = "__engine")]
+pub use crate::auto_engine::AutoEngine;
+
+/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos` and `raft`.
+#[cfg(feature = "paxos")]
+pub type DefaultEngine = crate::Paxos;
+
+/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos` and `raft`.
+#[cfg(all(feature = "multi-paxos", not(feature = "paxos")))]
+pub type DefaultEngine = crate::MultiPaxos;
+
+/// The engine of a new log if the service names none: the first enabled of `paxos`, `multi-paxos` and `raft`.
+#[cfg(all(feature = "raft", not(feature = "multi-paxos"), not(feature = "paxos")))]
+pub type DefaultEngine = crate::Raft;
+
+/// No engine is enabled, so starting a node without naming an engine does not compile.
+#[cfg(not(feature = "__engine"))]
+pub type DefaultEngine = NoEngine;
+
+/// Placeholder for the engine in a build that enables none.
+#[cfg(not(feature = "__engine"))]
+#[derive(Clone, Copy, Debug)]
+pub struct NoEngine;

@@ -1,5 +1,5 @@
-//! Replicated state machines: write what your service does as a [`StateMachine`], and a cluster of nodes carries it out
-//! in the same order on every one of them, through crashes, restarts and broken networks.
+//! Replicated state machines. You implement [`StateMachine`], and a cluster of nodes applies the same commands in the same order on every
+//! node, despite crashes, restarts and network faults.
 //!
 //! ```
 //! use quorate::{ApplyContext, StateMachine};
@@ -35,33 +35,32 @@
 //! # fn main() {}
 //! ```
 //!
-//! # The eight that a service needs
+//! # Overview
 //!
-//! | | |
+//! | item | purpose |
 //! |---|---|
-//! | [`StateMachine`] | what your service does: yours to write |
-//! | [`Node`] | one member: [`propose`](node::Node::propose) writes, [`read`](node::Node::read) reads, [`builder`](node::Node::builder) starts it |
-//! | `FileLog` | its log and snapshots, in files |
-//! | `Tcp` | its way to the other members |
-//! | [`NodeConfig`] | what can be set, with each value's range |
-//! | [`Error`] | why a request ended without an answer, and whether it may have happened |
-//! | `Client` | commands that are carried out exactly once, from other machines |
-//! | `ClientListener` | where a member takes them |
+//! | [`StateMachine`] | the logic of your service, which you implement |
+//! | [`Node`] | a member of the cluster: [`propose`](runtime::Node::propose) writes, and [`read`](runtime::Node::read) reads |
+//! | [`FileLog`] | stores the log and the snapshots in files |
+//! | [`Tcp`] | connects the members |
+//! | [`NodeConfig`] | the options of a node, with their ranges |
+//! | [`Error`] | why a request failed, and whether it may have taken effect |
+//! | [`Client`] | sends commands from other machines, which take effect exactly once |
+//! | [`ClientListener`] | accepts those clients on a member |
+//! | [`Host`] | runs many groups in one process |
 //!
-//! A process with many logs runs them on a `Host`: `docs/groups.md`.
-//!
-//! The author of an engine, a storage or a transport finds what belongs to it in [`engine`], [`storage`] and [`transport`].
-//!
-//! The same over TCP with files is two builder calls more: see [`Node::builder`] and `examples/counter_tcp.rs`.
+//! The modules hold the other items by subject. [`guide`] is the manual.
 //!
 //! # A service on several machines
 //!
-//! Each machine runs one member, and opens a port for clients beside it. What clients elsewhere may ask is a value, not a
-//! closure: [`Queryable`] answers it.
+//! Each machine runs one member and a listener for clients. A remote client cannot send a closure, so it reads by sending a query, which
+//! the state machine answers through [`Queryable`].
 //!
 //! ```no_run
 //! # use std::error::Error;
 //! # use quorate::*;
+//! # #[cfg(feature = "client")]
+//! use quorate::{client::Remote, config::{ClientConfig, ClientListenerConfig}};
 //! # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 //! # struct Counter(u64);
 //! # impl StateMachine for Counter {
@@ -104,186 +103,128 @@
 //! }
 //! ```
 //!
-//! Members are added, replaced and removed by calls on a [`Node`], such as `node.add_learner(4, "10.0.0.4:7000")`; `docs/membership.md`
-//! has the steps.
+//! Methods of [`Node`] add, replace and remove members, such as `node.add_learner(4, "10.0.0.4:7000")`. `docs/membership.md` has the steps.
 //!
-//! # What a node reports
+//! # Observing a node
 //!
-//! * Events of the crate `tracing`: install a subscriber, such as `tracing_subscriber::fmt::init()`, or they are lost.
-//! * [`Status`], by `node.status()` and `node.watch()`: its notes are what an operator should know, and `stopped` is why the
-//!   node no longer runs. The process continues without it; whether it ends too is up to you.
-//! * Errors, which say what to do, also where a `main` returns them.
+//! * A node logs through `tracing`. Install a subscriber, such as `tracing_subscriber::fmt::init()`, or the events are lost.
+//! * `node.status()` and `node.watch()` return the [`Status`]. Its field `notes` holds warnings for operators, and `stopped` holds the reason
+//!   why the node has stopped. A stopped node does not end the process.
+//! * Error messages name the remedy, also when `main` returns the error.
 //!
 //! # Assembling a node
 //!
-//! | part | yours or from here |
-//! |---|---|
-//! | state machine | yours: [`StateMachine`] |
-//! | engine | `Raft` (feature `raft`), `MultiPaxos` (feature `multi-paxos`), `Paxos` (feature `paxos`); or your own [`Engine`] |
-//! | log storage | `FileLog` (feature `file`), [`MemoryLog`]; or your own [`SimpleLog`] |
-//! | transport | `Tcp` (feature `tcp`), [`LocalNetwork`]; or your own [`Transport`] |
-//! | clock | [`SystemClock`], unless you say otherwise |
+//! | part | provided | trait for your own |
+//! |---|---|---|
+//! | state machine | | [`StateMachine`] |
+//! | engine | `Raft`, `MultiPaxos`, `Paxos` | [`engine::Engine`] |
+//! | log storage | [`FileLog`], [`local::MemoryLog`] | [`storage::SimpleLog`] |
+//! | transport | [`Tcp`], [`local::LocalNetwork`] | [`transport::Transport`] |
+//! | clock | [`transport::SystemClock`], the default | [`transport::Clock`] |
 //!
-//! A forgotten part does not compile, and the compiler says in English what is missing.
+//! A builder that lacks a part does not compile, and the compiler's message names the part.
 //!
-//! # Speed and memory
+//! # Throughput and memory
 //!
-//! * A node is a task of the tokio runtime that it is started in, and runs on any. On a small machine a current-thread runtime is
-//!   faster: `#[tokio::main(flavor = "current_thread")]`.
-//! * `lto = "fat"` and `codegen-units = 1` in your release profile: a node consists of many small crates.
-//! * A service whose state shrinks returns the memory to the system with `tikv-jemallocator` and its feature `background_threads`.
+//! * A node is a task of the tokio runtime in which it is started. On a small machine, a current-thread runtime has the highest throughput:
+//!   `#[tokio::main(flavor = "current_thread")]`.
+//! * Set `lto = "fat"` and `codegen-units = 1` in your release profile, because a node consists of many small crates.
+//! * If the state of your service shrinks, `tikv-jemallocator` with its feature `background_threads` returns the memory to the system.
 //!
-//! `docs/performance.md` has figures, `docs/configuration.md` every option.
+//! `docs/performance.md` has measurements, and `docs/configuration.md` lists every option.
 //!
 //! # Features
 //!
-//! Features only add, with one exception: if a service names no engine, a new log gets the first one enabled of `paxos`, `multi-paxos` and
-//! `raft`. So **name it**, `.engine::<Raft>()`: a dependency may enable another one. A log stays with its engine: a node that is given another
-//! does not start, and says which one the log belongs to. [`change_engine`] moves the data.
+//! Features are additive, with one exception. If a service names no engine, a new log gets the first enabled of `paxos`, `multi-paxos` and
+//! `raft`. A dependency may enable another engine, so **name the engine** with `.engine::<Raft>()`. A log belongs to its engine: a node with
+//! another engine refuses to start. [`admin::change_engine`] converts the data.
 //!
 //! * `raft` (default): the Raft engine.
 //! * `multi-paxos`: the Multi-Paxos engine.
-//! * `paxos`, or `paxos-leaderless`: single-decree Paxos, slot by slot. No leader: every member proposes for itself. Fixed members. And the module
-//!   `registers`: a value per key, write-once or compare-and-set, without any log.
-//! * `tcp` (default): sockets between members.
-//! * `tls`: these encrypted, and members known by certificates; see `Tls`. With `client` also between clients and members: `ListenerTls`,
-//!   `ClientTls`.
+//! * `paxos`, or `paxos-leaderless`: single-decree Paxos for each log slot, without a leader and with a fixed membership. This feature also adds
+//!   the module `registers`, which replicates write-once and compare-and-set values without a log.
+//! * `tcp` (default): TCP between members.
+//! * `tls`: TLS with certificates between members (`transport::Tls`). With `client`, also between clients and members (`client::ListenerTls`,
+//!   `client::ClientTls`).
 //! * `file` (default): logs and snapshots in files.
-//! * `client` (default): exactly-once clients, in this process and from others: `Client`, `ClientListener`.
+//! * `client` (default): exactly-once clients, in process and over TCP.
 //! * `json`, `protobuf`: commands, responses and snapshots as JSON, or as `prost` messages.
-//! * `metrics`: counts and levels, for the facade of that name; `docs/monitoring.md` lists them.
-//! * `__engine`: set by every engine's feature; not for you.
-//! * `__mutations`: bugs that tests can switch on, to show that they would be found; not for you.
-//!
-//! # Further
-//!
-//! The module `guide` is the manual. The traits and their promises are in [`consensus-api`](consensus_api), which is exported here whole.
-//! The crate [`node`] explains how a node works inside.
+//! * `metrics`: counters and gauges for the `metrics` crate. `docs/monitoring.md` lists them.
+//! * `__engine`: internal. Every engine's feature enables it.
+//! * `__mutations`: internal. It adds seeded bugs that tests can enable.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+pub mod admin;
 #[cfg(feature = "__engine")]
 mod auto_engine;
-pub mod local;
-
+pub mod backup;
+#[cfg(feature = "client")]
+pub mod client;
+mod compat;
+pub mod config;
 pub mod engine;
 #[cfg(all(feature = "raft", feature = "tcp", feature = "file", feature = "client"))]
 pub mod guide;
+pub mod host;
+pub mod local;
+pub mod machine;
+pub mod runtime;
 pub mod storage;
 pub mod transport;
 
-// What the modules above show stays here under its first path, too.
-#[cfg(feature = "__engine")]
-pub use auto_engine::AutoEngine;
-#[cfg(feature = "json")]
+#[cfg(feature = "client")]
 #[doc(inline)]
-pub use consensus_api::Json;
-#[cfg(feature = "protobuf")]
-#[doc(inline)]
-pub use consensus_api::Protobuf;
-#[doc(hidden)]
-pub use consensus_api::*;
+pub use ::client::{Client, ClientListener};
 #[doc(inline)]
 pub use consensus_api::{
-    ApplyContext, ClusterId, Error, Failure, GroupId, Index, LogTime, Membership, NodeId, Payload, Queryable,
-    Raw, Role, SerdeSnapshot, SessionId, Snapshot, StartError, StateMachine, StoreId, Timing,
-    snapshot_with_serde,
+    ApplyContext, Error, NodeId, Queryable, StartError, StateMachine, snapshot_with_serde,
 };
-
-/// Bounds functions that start nodes on a named engine, or on none.
 #[doc(inline)]
-pub use node::Choice as EngineChoice;
-pub use node::{
-    AdminRequest, ApplyOn, BackupError, BackupInfo, Builder, ClusterVersion, GroupBuilder, HostBuilder,
-    HostChannel, HostConfig, HostStatus, LocalNetwork, LocalTransport, MemoryLog, MemoryReader, NewCluster,
-    NoStorage, NoTransport, NodeConfig, ReadLevel, Removal, SessionAnswer, SharedMemoryLog, SnapshotSource,
-    Status, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade, change_engine, restore_backup, write_backup,
-};
-#[allow(deprecated, reason = "released names")]
-pub use node::{CompactionPolicy, MemoryLogs, Options};
-#[cfg(feature = "file")]
-#[allow(deprecated, reason = "released names")]
-pub use storage_file::FileLogs;
-
-#[allow(deprecated, reason = "former names")]
-mod compat;
-
-#[allow(deprecated, reason = "former names")]
-pub use compat::*;
-
-#[cfg(feature = "client")]
-pub use client::{
-    AdminClient, BackupUpload, Client, ClientAccess, ClientConfig, ClientCredentials, ClientListener,
-    ClientListenerConfig, ClientOptions, ClientPortOptions, Endpoint, GroupStatus, InProcess, Permission,
-    Remote, RestoreListener, Secret, enable_keepalive,
-};
-/// TLS between clients and members; [`Tls`] is for that between members.
-#[cfg(all(feature = "client", feature = "tls"))]
-pub use client::{ClientTls, ListenerTls};
-/// What an [`Endpoint`] of yours is asked, and answers.
-#[cfg(feature = "client")]
-#[doc(inline)]
-pub use client::{Reply as ClientReply, Request as ClientRequest};
+pub use node::{Builder, NodeConfig, ReadLevel, Status};
 #[cfg(feature = "multi-paxos")]
-pub use paxos::{MultiPaxos, MultiPaxosConfig, Options as MultiPaxosOptions};
+#[doc(inline)]
+pub use paxos::MultiPaxos;
 #[cfg(feature = "paxos")]
-pub use paxos::{Paxos, PaxosConfig, single::Options as PaxosOptions};
+#[doc(inline)]
+pub use paxos::Paxos;
 #[cfg(feature = "raft")]
-pub use raft::{Raft, RaftConfig, RaftConfig as RaftOptions};
+#[doc(inline)]
+pub use raft::Raft;
 #[cfg(feature = "paxos")]
-pub use registers::{self, RegistersConfig};
+#[doc(inline)]
+pub use registers;
 #[cfg(feature = "file")]
-pub use storage_file::{FileLog, FileLogConfig, FileLogOptions, FileSnapshots, RecoveryMode, SharedFileLog};
-#[cfg(all(feature = "tcp", not(feature = "client")))]
-pub use transport_tcp::Secret;
-#[cfg(feature = "tls")]
-pub use transport_tcp::Tls;
+#[doc(inline)]
+pub use storage_file::FileLog;
 #[cfg(feature = "tcp")]
-pub use transport_tcp::{Listener as TcpListener, Options as TcpOptions, Peers, Resolver, Tcp, TcpConfig};
+#[doc(inline)]
+pub use transport_tcp::Tcp;
 
-/// The engine of a node for which none is named: the least ordinary one enabled, here Paxos without a leader.
-#[cfg(feature = "paxos")]
-pub type DefaultEngine = Paxos;
+compat::released_root_paths!();
 
-/// The engine of a node for which none is named: the least ordinary one enabled, here Multi-Paxos.
-#[cfg(all(feature = "multi-paxos", not(feature = "paxos")))]
-pub type DefaultEngine = MultiPaxos;
-
-/// The engine of a node for which none is named: the least ordinary one enabled, here Raft.
-#[cfg(all(feature = "raft", not(feature = "multi-paxos"), not(feature = "paxos")))]
-pub type DefaultEngine = Raft;
-
-/// The engine of a node for which none is named: there is none, because no engine's feature is enabled. Starting a node
-/// without naming one does not compile.
-#[cfg(not(feature = "__engine"))]
-pub type DefaultEngine = NoEngine;
-
-/// In place of an engine, when no feature brings one.
-#[cfg(not(feature = "__engine"))]
-#[derive(Clone, Copy, Debug)]
-pub struct NoEngine;
-
-/// A running node. [`Node::builder`] begins one.
+/// A handle of a running node. [`Node::builder`](runtime::Node::builder) creates a node, and [`runtime::Node`] lists all methods.
 ///
-/// | | |
+/// | purpose | methods |
 /// |---|---|
-/// | [`propose`](node::Node::propose), [`propose_batch`](node::Node::propose_batch) | carry out a command, or several together |
-/// | [`read`](node::Node::read), [`read_at`](node::Node::read_at) | read the state, linearizable or at another [`ReadLevel`] |
-/// | [`status`](node::Node::status), [`watch`](node::Node::watch), [`upgrade`](node::Node::upgrade) | its state, now and as it changes |
-/// | [`wait_for_leader`](node::Node::wait_for_leader), [`transfer_leadership`](node::Node::transfer_leadership) | the leader |
-/// | [`add_learner`](node::Node::add_learner), [`promote`](node::Node::promote), [`remove`](node::Node::remove), [`set_address`](node::Node::set_address) | the members |
-/// | [`backup`](node::Node::backup), [`take_snapshot`](node::Node::take_snapshot), [`shutdown`](node::Node::shutdown) | |
-///
-/// [`node::Node`] has them all.
+/// | apply a command, or several atomically | [`propose`](runtime::Node::propose), [`propose_batch`](runtime::Node::propose_batch) |
+/// | read the state, linearizably or at another [`ReadLevel`] | [`read`](runtime::Node::read), [`read_at`](runtime::Node::read_at) |
+/// | observe the node | [`status`](runtime::Node::status), [`watch`](runtime::Node::watch), [`upgrade`](runtime::Node::upgrade) |
+/// | find or change the leader | [`wait_for_leader`](runtime::Node::wait_for_leader), [`transfer_leadership`](runtime::Node::transfer_leadership) |
+/// | change the membership | [`add_learner`](runtime::Node::add_learner), [`promote`](runtime::Node::promote), [`remove`](runtime::Node::remove), [`set_address`](runtime::Node::set_address) |
+/// | maintain the node | [`backup`](runtime::Node::backup), [`take_snapshot`](runtime::Node::take_snapshot), [`shutdown`](runtime::Node::shutdown) |
 #[cfg(feature = "__engine")]
-pub type Node<S> = node::Node<S, AutoEngine>;
+pub type Node<S> = runtime::Node<S, AutoEngine>;
 
-/// A running node. [`Node::builder`] begins one, which needs an engine of your own. See [`node::Node`].
+/// A handle of a running node. This build enables no engine, so the builder needs an engine of your own. [`runtime::Node`] lists all methods.
 #[cfg(not(feature = "__engine"))]
-pub type Node<S> = node::Node<S, NoEngine>;
+pub type Node<S> = runtime::Node<S, NoEngine>;
 
-/// A process that is a member of many groups, each a [`Node`]. [`Host::builder`](node::Host::builder) begins one; [`node::Host`] has all methods.
+/// A process that is a member of many groups, each with its own [`Node`]. [`host::Host`] lists all methods.
 #[cfg(feature = "__engine")]
-pub type Host<E = AutoEngine> = node::Host<AutoEngine, E>;
+pub type Host<E = AutoEngine> = host::Host<AutoEngine, E>;
 
-/// A process that is a member of many groups. It needs an engine of your own. See [`node::Host`].
+/// A process that is a member of many groups. This build enables no engine, so the builder needs an engine of your own.
+/// [`host::Host`] lists all methods.
 #[cfg(not(feature = "__engine"))]
-pub type Host<E = NoEngine> = node::Host<NoEngine, E>;
+pub type Host<E = NoEngine> = host::Host<NoEngine, E>;

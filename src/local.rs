@@ -1,31 +1,35 @@
-//! A cluster within one process: for examples, tests, and services that want the log without the network.
+//! A cluster in one process, with logs and a network in memory: for examples and tests.
 
-use node::{LocalNetwork, MemoryLog, Options};
+use node::NodeConfig;
+#[doc(inline)]
+pub use node::{LocalNetwork, LocalTransport, MemoryLog, MemoryReader, SharedMemoryLog};
 
-use crate::{DefaultEngine, Engine, Node, StartError, StateMachine};
+#[allow(deprecated, reason = "a released name")]
+pub use crate::compat::cluster_with;
+use crate::engine::{DefaultEngine, Engine};
+use crate::{Node, StartError, StateMachine};
 
-/// Starts `N` nodes in this process, in memory, on the default engine. Each gets a state machine from `new`; all must
-/// begin alike.
+/// Starts `N` nodes on the default engine. `new` returns the state machine of each node; all must begin in the same state.
 ///
-/// Call it within a tokio runtime. The nodes stop when their handles are dropped.
+/// Call this function within a tokio runtime. The nodes stop when their handles are dropped.
 ///
 /// # Errors
-/// [`StartError`], of which only [`StartError::NoRuntime`] is likely.
+/// [`StartError::NoRuntime`] outside of a runtime.
 #[expect(unused_lifetimes, reason = "defers the bound to the call: no engine at all still builds")]
 pub fn cluster<S: StateMachine, const N: usize>(new: impl Fn() -> S) -> Result<[Node<S>; N], StartError>
 where
     for<'a> DefaultEngine: Engine,
 {
-    cluster_with::<DefaultEngine, S, N>(new, &Options::default())
+    cluster_with_config::<DefaultEngine, S, N>(new, &NodeConfig::default())
 }
 
-/// As [`cluster`], on a named engine and with options.
+/// Starts `N` nodes like [`cluster`], on the engine `E` and with `config`.
 ///
 /// # Errors
-/// As [`cluster`]; and [`StartError::Options`] when the options do not fit together.
-pub fn cluster_with<E: Engine, S: StateMachine, const N: usize>(
+/// [`StartError::NoRuntime`] outside of a runtime, and [`StartError::Options`] if `config` is invalid.
+pub fn cluster_with_config<E: Engine, S: StateMachine, const N: usize>(
     new: impl Fn() -> S,
-    options: &Options,
+    config: &NodeConfig,
 ) -> Result<[Node<S>; N], StartError> {
     let network = LocalNetwork::new();
     let members = || 1..=N as u64;
@@ -35,10 +39,10 @@ pub fn cluster_with<E: Engine, S: StateMachine, const N: usize>(
                 .storage(MemoryLog::new())
                 .transport(network.transport(id))
                 .engine::<E>()
-                .options(options.clone())
+                .config(config.clone())
                 .start()
         })
         .collect();
     let mut started = started?.into_iter();
-    Ok(std::array::from_fn(|_| started.next().expect("one node was started for each place")))
+    Ok(std::array::from_fn(|_| started.next().expect("`N` nodes were started")))
 }

@@ -1,8 +1,15 @@
-//! For authors of a storage: logs, snapshots, and the byte form of entries.
+//! For authors of a storage: the traits for logs and snapshots, and the encoding of entries.
 
 #[doc(inline)]
 pub use consensus_api::{
-    Batch, DiskSpace, Entry, Identity, IncomingSnapshot, LogReader, LogStorage, LogSummary, NoSnapshots, Op,
-    Recovered, Run, SNAPSHOT_CHUNK_BYTES_MAX, Simple, SimpleLog, SimpleReader, SnapshotMark, SnapshotReader,
+    Batch, Commands, DiskSpace, Entry, GroupStorage, HARD_STATE_BYTES_MAX, Identity, IncomingSnapshot,
+    LogReader, LogRemoval, LogStorage, LogSummary, NoSnapshots, Op, RecordError, Recovered, RecoveredGroups,
+    Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp, Simple, SimpleLog, SimpleReader, SnapshotMark, SnapshotReader,
     SnapshotStorage, SnapshotWriter, StorageError, WriteSeq, record,
 };
+#[doc(hidden)]
+#[allow(deprecated, reason = "released paths")]
+pub use consensus_api::{Delivery, Room};
+#[cfg(feature = "file")]
+#[doc(inline)]
+pub use storage_file::FileSnapshots;

@@ -1,8 +1,19 @@
-//! For authors of a transport or a clock.
+//! Connections between members: the parts of the TCP transport, and the traits for authors of a transport or a clock.
 
 #[doc(inline)]
 pub use consensus_api::{
-    Address, AddressError, Clock, ConnectionState, Frame, Identity, Lane, PROTOCOL_VERSION, PeerConnection,
-    PeerRefusal, PeerRefusalKind, SendError, Time, Timer, Transport, TransportError, TransportEvent,
-    UnhashedTime, WallInterval,
+    Address, AddressError, Clock, ConnectionState, Frame, Identity, Incarnation, Lane, PROTOCOL_VERSION,
+    PeerConnection, PeerRefusal, PeerRefusalKind, SendError, Time, Timer, Transport, TransportError,
+    TransportEvent, UnhashedTime, WallInterval,
 };
+#[doc(hidden)]
+#[allow(deprecated, reason = "released paths")]
+pub use consensus_api::{Arrival, Reach};
+#[doc(inline)]
+pub use node::SystemClock;
+#[cfg(feature = "tls")]
+#[doc(inline)]
+pub use transport_tcp::Tls;
+#[cfg(feature = "tcp")]
+#[doc(inline)]
+pub use transport_tcp::{Listener as TcpListener, Peers, Resolver, Secret};

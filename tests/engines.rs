@@ -2,7 +2,7 @@
 //!
 //! Suites that start many programs or sockets are not mounted. They run on the [`selected`](crate::selected) engine.
 
-use quorate::{Capabilities, Engine, EngineName};
+use quorate::engine::{Capabilities, Engine, EngineName};
 
 /// Calls a macro once per engine that is compiled in, with a name, the type, and what follows the colon.
 #[macro_export]

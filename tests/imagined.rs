@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::{Clock, LogTime, Time, Timer};
+use quorate::engine::Time;
+use quorate::machine::LogTime;
+use quorate::transport::{Clock, Timer};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// More than the busiest cluster of these tests needs: one that beats every millisecond while an option makes it wait.

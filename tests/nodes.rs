@@ -1,6 +1,8 @@
 //! Nodes on a local network, ready to start. By default they run the selected engine, and their logs are in memory.
 
-use quorate::{AutoEngine, Builder, LocalNetwork, LocalTransport, MemoryLog, Node, StateMachine};
+use quorate::engine::AutoEngine;
+use quorate::local::{LocalNetwork, LocalTransport, MemoryLog};
+use quorate::{Builder, Node, StateMachine};
 
 use crate::selected::Selected;
 

@@ -4,10 +4,11 @@
 
 use std::env;
 
-use quorate::{
-    Builder, Capabilities, DefaultEngine, Engine, EngineChoice, EngineName, LogStorage, StartError,
-    StateMachine, Transport,
-};
+use quorate::engine::{Capabilities, DefaultEngine, Engine, EngineName};
+use quorate::runtime::EngineChoice;
+use quorate::storage::LogStorage;
+use quorate::transport::Transport;
+use quorate::{Builder, StartError, StateMachine};
 
 use crate::engines::{Needs, is_capable};
 

@@ -2,10 +2,10 @@
 
 use std::task::{Context, Poll};
 
-use quorate::{
-    Batch, DiskSpace, Frame, Identity, Lane, LogStorage, NodeId, Recovered, SendError, SnapshotStorage,
-    StorageError, Transport, TransportError, TransportEvent, WriteSeq,
-};
+use quorate::NodeId;
+use quorate::engine::{Batch, WriteSeq};
+use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError};
+use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
 
 /// A log or a transport. The function is called before each write, which fails if it says so, or before each frame.
 pub struct Watched<T, F>(pub T, pub F);

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{ApplyOn, NodeConfig};
+use quorate::NodeConfig;
+use quorate::config::ApplyOn;
 
 use crate::report::compare;
 use benches::Failure;

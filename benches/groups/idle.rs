@@ -14,7 +14,10 @@ use benches::process::{self, Process, memory, number};
 use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use quorate::{Host, HostConfig, Node, NodeId, Raw, SharedFileLog, Tcp};
+use quorate::config::HostConfig;
+use quorate::host::SharedFileLog;
+use quorate::machine::Raw;
+use quorate::{Host, Node, NodeId, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 #[global_allocator]

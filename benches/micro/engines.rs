@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use quorate::Engine;
+use quorate::engine::Engine;
 
 use crate::trio::Trio;
 

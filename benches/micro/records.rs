@@ -3,7 +3,9 @@
 use bytes::{Bytes, BytesMut};
 use divan::Bencher;
 use divan::counter::BytesCount;
-use quorate::{Entry, EntryKind, LogTime, ProposalId, record};
+use quorate::engine::{Entry, EntryKind, ProposalId};
+use quorate::machine::LogTime;
+use quorate::storage::record;
 
 const PAYLOADS: [usize; 3] = [16, 256, 4096];
 

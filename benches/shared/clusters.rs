@@ -3,7 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::{Engine, FileLog, LocalNetwork, MemoryLog, Node, NodeConfig, Payload, Raw, Tcp};
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::{Payload, Raw};
+use quorate::{FileLog, Node, NodeConfig, Tcp};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -17,7 +20,7 @@ use super::slow_disk::{SlowDisk, Slowness};
 pub type MeasuredEngine = quorate::Raft;
 /// The engine, where nothing else is said.
 #[cfg(not(feature = "raft"))]
-pub type MeasuredEngine = quorate::DefaultEngine;
+pub type MeasuredEngine = quorate::engine::DefaultEngine;
 
 /// The bytes of a command, where nothing else is said.
 pub const PAYLOAD_BYTES: usize = 256;

@@ -1,6 +1,7 @@
 //! [`Sink`]: a state machine that costs next to nothing.
 
-use quorate::{ApplyContext, Raw, StateMachine, snapshot_with_serde};
+use quorate::machine::Raw;
+use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 /// Counts commands, and keeps none.

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use quorate::{
-    Batch, DiskSpace, FileLog, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
-};
+use quorate::FileLog;
+use quorate::engine::{Batch, WriteSeq};
+use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError};
 use tokio::time::{Sleep, sleep_until};
 
 /// How slow a disk is. Clones speak of the same disk.

@@ -9,7 +9,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use futures::future::join;
-use quorate::{AdminClient, Options};
+use quorate::Options;
+use quorate::admin::AdminClient;
 use tests::ports::free_ports;
 use tokio::io::duplex;
 

@@ -6,10 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate::client::{ClientAccess, Permission};
+use quorate::config::ClientListenerConfig;
+use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{
-    ApplyContext, ClientAccess, ClientListener, ClientListenerConfig, CompactionPolicy, FileLog, Index,
-    LogTime, Node, NodeId, Options, Permission, Queryable, Raft, ReadLevel, Snapshot, StateMachine, Tcp,
-    TcpOptions,
+    ApplyContext, ClientListener, CompactionPolicy, FileLog, Node, NodeId, Options, Queryable, Raft,
+    ReadLevel, StateMachine, Tcp, TcpOptions,
 };
 use tokio::time::sleep;
 

@@ -160,3 +160,7 @@ impl ElectionTimers {
         self.is_replica_reachable(answered, contact)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "use `PayloadSchema`")]
+pub type Form = crate::PayloadSchema;

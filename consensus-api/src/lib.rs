@@ -104,7 +104,8 @@ mod transport;
 #[doc(hidden)]
 #[allow(deprecated, reason = "former names")]
 pub use compat::{
-    Applied, Arrival, Delivery, Dice, Laws, Moment, Newcomers, Outline, Reach, Room, Standing, Succession,
+    Applied, Arrival, Delivery, Dice, Form, Laws, Moment, Newcomers, Outline, Reach, Room, Standing,
+    Succession,
 };
 #[cfg(feature = "json")]
 pub use encoding::json::Json;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::simulator::{Report, Violation, absent};
 
 use crate::{Arguments, failure, options, page};

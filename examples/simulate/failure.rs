@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::simulator::{Plan, Violation, shrink};
 
 use crate::{Arguments, options, page};

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
-use quorate::{DefaultEngine, Engine};
+use quorate::engine::{DefaultEngine, Engine};
 use testkit::simulator::{FAULT_KINDS, Plan, Run};
 
 /// Simulates clusters with injected faults, and checks every step.

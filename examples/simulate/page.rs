@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::recording::Recording;
 use testkit::simulator::{Plan, Run};
 

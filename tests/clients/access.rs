@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::{
-    AdminClient, Client, ClientAccess, ClientListener, ClientListenerConfig, ClientOptions,
-    ClientPortOptions, Engine, Error, NodeId, Permission, Remote, Role, Secret,
-};
+use quorate::admin::AdminClient;
+use quorate::client::{ClientAccess, Permission, Remote, Secret};
+use quorate::config::ClientListenerConfig;
+use quorate::engine::Engine;
+use quorate::runtime::Role;
+use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Error, NodeId};
 
 use crate::cluster::{Cluster, Counter};
 

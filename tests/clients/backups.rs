@@ -1,9 +1,13 @@
 //! Backups through the client listener, and the nodes that begin with them.
 
+use quorate::admin::{AdminClient, NewCluster};
+use quorate::backup::{BackupInfo, RestoreListener, restore_backup};
+use quorate::client::{ClientAccess, Permission};
+use quorate::config::ClientListenerConfig;
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
 use quorate::{
-    AdminClient, ApplyContext, BackupInfo, ClientAccess, ClientListener, ClientListenerConfig, Engine,
-    FileLog, LocalNetwork, NewCluster, Node, NodeId, Permission, Queryable, RestoreListener, StateMachine,
-    restore_backup, snapshot_with_serde,
+    ApplyContext, ClientListener, FileLog, Node, NodeId, Queryable, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};

@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
 use quorate::{
-    ApplyContext, Client, ClientListener, ClientOptions, ClientPortOptions, Engine, FileLog, LocalNetwork,
-    Node, Queryable, StateMachine, snapshot_with_serde,
+    ApplyContext, Client, ClientListener, ClientOptions, ClientPortOptions, FileLog, Node, Queryable,
+    StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

@@ -1,9 +1,10 @@
 //! Clients and operators over TLS.
 
-use quorate::{
-    AdminClient, Client, ClientAccess, ClientConfig, ClientCredentials, ClientListenerConfig,
-    ClientPortOptions, ClientTls, Engine, ListenerTls, Permission, Remote, Secret,
-};
+use quorate::admin::AdminClient;
+use quorate::client::{ClientAccess, ClientCredentials, ClientTls, ListenerTls, Permission, Remote, Secret};
+use quorate::config::{ClientConfig, ClientListenerConfig};
+use quorate::engine::Engine;
+use quorate::{Client, ClientPortOptions};
 use tests::authority::Authority;
 
 use crate::cluster::{Cluster, Counter, LONG};

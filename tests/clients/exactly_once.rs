@@ -8,7 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate::{Client, ClientOptions, ClientPortOptions, Engine, Membership, NodeId, Remote};
+use quorate::admin::Membership;
+use quorate::client::Remote;
+use quorate::engine::Engine;
+use quorate::{Client, ClientOptions, ClientPortOptions, NodeId};
 use testkit::Random;
 
 use crate::cluster::{Cluster, Counter, LONG};

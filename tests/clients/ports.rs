@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quorate::{
-    Client, ClientListener, ClientOptions, ClientPortOptions, ClientRequest, Endpoint, Engine, Error, Index,
-    Payload, ReadLevel, Remote, SessionId, SessionOp,
-};
+use quorate::client::{ClientRequest, Endpoint, Remote};
+use quorate::engine::Engine;
+use quorate::machine::{Index, Payload, SessionId};
+use quorate::storage::SessionOp;
+use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Error, ReadLevel};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

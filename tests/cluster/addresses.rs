@@ -1,6 +1,9 @@
 //! Addresses that operators give for members, over TCP.
 
-use quorate::{Engine, Membership, MemoryLog, NodeId, Options, Tcp};
+use quorate::admin::Membership;
+use quorate::engine::Engine;
+use quorate::local::MemoryLog;
+use quorate::{NodeId, Options, Tcp};
 
 use crate::ledger::{node_of, number, refusal};
 

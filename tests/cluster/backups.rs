@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{
-    ApplyContext, BackupError, BackupInfo, Engine, Error, Failure, FileLog, LocalNetwork, LogStorage,
-    LogTime, MemoryLog, NewCluster, NodeId, Options, Payload, SerdeSnapshot, SessionAnswer, SessionOp,
-    StateMachine, StorageError, restore_backup, snapshot_with_serde,
-};
+use quorate::admin::NewCluster;
+use quorate::backup::{BackupError, BackupInfo, restore_backup};
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
+use quorate::runtime::SessionAnswer;
+use quorate::storage::{LogStorage, SessionOp, StorageError};
+use quorate::{ApplyContext, Error, FileLog, NodeId, Options, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

@@ -1,6 +1,8 @@
 //! A value that would not arrive as it was sent is refused, and a state that cannot be restored keeps its log.
 
-use quorate::{ApplyContext, Engine, Error, Index, Queryable, StateMachine, snapshot_with_serde};
+use quorate::engine::Engine;
+use quorate::machine::Index;
+use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use tests::nodes::lone_node;

@@ -7,10 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use futures::future::{join_all, select_all};
-use quorate::{
-    ApplyOn, Engine, Error, FileLog, Index, LocalNetwork, LogStorage, MemoryLog, NewCluster, Node, NodeId,
-    Options, Status, SystemClock, UnsafeRecovery,
-};
+use quorate::admin::{NewCluster, UnsafeRecovery};
+use quorate::config::ApplyOn;
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::Index;
+use quorate::storage::LogStorage;
+use quorate::transport::SystemClock;
+use quorate::{Error, FileLog, Node, NodeId, Options, Status};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
@@ -59,7 +63,7 @@ pub(crate) async fn end_of(node: &Node<Ledger>) -> Status {
 fn assert_ended_by(status: &Status, words: &str) {
     let stopped = status.stopped.as_deref().unwrap_or_default();
     assert!(stopped.contains(words), "{words}? {stopped}");
-    assert_ne!(status.role, quorate::Role::Leader, "who has stopped leads nobody");
+    assert_ne!(status.role, quorate::runtime::Role::Leader, "who has stopped leads nobody");
 }
 
 pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>() {

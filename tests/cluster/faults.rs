@@ -7,10 +7,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate::{
-    Batch, Engine, Entry, Error, FileLog, Identity, Index, LocalNetwork, Node, Options, Recovered, Role,
-    Simple, SimpleLog, StorageError,
-};
+use quorate::engine::{Batch, Engine, Entry};
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::runtime::Role;
+use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
+use quorate::{Error, FileLog, Node, Options};
 use testkit::simulator::Image;
 
 use crate::endings::end_of;

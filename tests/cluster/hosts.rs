@@ -8,10 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use quorate::{
-    ApplyOn, Engine, Error, FileLog, FileLogConfig, GroupId, Host, HostConfig, Index, LocalNetwork,
-    MemoryLog, Node, NodeConfig, ReadLevel, RecoveryMode, SharedFileLog, SharedMemoryLog, StartError, Tcp,
-};
+use quorate::config::{ApplyOn, FileLogConfig, HostConfig, RecoveryMode};
+use quorate::engine::Engine;
+use quorate::host::{GroupId, SharedFileLog};
+use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
+use quorate::machine::Index;
+use quorate::{Error, FileLog, Host, Node, NodeConfig, ReadLevel, StartError, Tcp};
 use tests::sum::Sum;
 use tests::wait_while;
 
@@ -35,7 +37,7 @@ async fn real_hosts<E: Engine>(folder: &Path) -> Vec<Host<E>> {
     let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let peers: Vec<_> =
         IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
-    let host = |(id, listener): (u64, quorate::TcpListener)| {
+    let host = |(id, listener): (u64, quorate::transport::TcpListener)| {
         let logs = SharedFileLog::open(folder.join(id.to_string())).unwrap();
         let host = Host::builder("shop", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
         host.engine::<E>().group_config(quick()).start().unwrap()

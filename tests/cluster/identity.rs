@@ -4,11 +4,14 @@ use std::io::Cursor;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate::{
-    ClusterId, Engine, Error, FileLog, Host, LocalNetwork, MemoryLog, NewCluster, Node, NodeId, Options,
-    Payload, SessionAnswer, SessionId, SessionOp, SharedMemoryLog, StateMachine, UnsafeRecovery,
-    restore_backup,
-};
+use quorate::admin::{NewCluster, UnsafeRecovery};
+use quorate::backup::restore_backup;
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
+use quorate::machine::{Payload, SessionId};
+use quorate::runtime::{ClusterId, SessionAnswer};
+use quorate::storage::SessionOp;
+use quorate::{Error, FileLog, Host, Node, NodeId, Options, StateMachine};
 use tests::nodes::local_node;
 use tests::{stop, wait_while};
 
@@ -58,8 +61,9 @@ async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u
     }
     assert!(new.promote(2).await.is_err());
     assert_eq!(new.members().await.unwrap().store(NodeId(2)), None);
-    let held =
-        old.read_at(quorate::ReadLevel::AtLeast(quorate::Index::ZERO), |ledger| ledger.0.clone()).await;
+    let held = old
+        .read_at(quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO), |ledger| ledger.0.clone())
+        .await;
     assert_eq!(held.as_deref(), Ok(old_numbers));
 }
 
@@ -207,8 +211,12 @@ pub(crate) async fn unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_n
 pub(crate) async fn restored_directory_added_to_another_cluster_is_refused<E: Engine>() {
     let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let mut backup = Vec::new();
-    quorate::write_backup(quorate::ClusterName::new("source").unwrap(), &Ledger(vec![9]), &mut backup)
-        .unwrap();
+    quorate::backup::write_backup(
+        quorate::runtime::ClusterName::new("source").unwrap(),
+        &Ledger(vec![9]),
+        &mut backup,
+    )
+    .unwrap();
     let cluster = NewCluster { name: "ledger".to_owned(), members: vec![NodeId(1), NodeId(2)] };
     let to = (NodeId(2), log(dir.path(), "2"));
     restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();

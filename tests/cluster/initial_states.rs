@@ -5,10 +5,13 @@ use std::io::{Cursor, Read};
 use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
-use quorate::{
-    ApplyContext, ClusterId, ClusterName, Engine, Failure, FileLog, Index, LocalNetwork, NewCluster, Node,
-    NodeConfig, NodeId, SerdeSnapshot, StateMachine, restore_backup, snapshot_with_serde, write_backup,
-};
+use quorate::admin::NewCluster;
+use quorate::backup::{restore_backup, write_backup};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::{Failure, Index, SerdeSnapshot};
+use quorate::runtime::{ClusterId, ClusterName};
+use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};
 use tests::{stop, wait_while};

@@ -1,6 +1,8 @@
 //! Leadership that moves because it is meant to.
 
-use quorate::{Engine, NodeId, Role};
+use quorate::NodeId;
+use quorate::engine::Engine;
+use quorate::runtime::Role;
 
 use crate::ledger::{led_by_the_first, number};
 

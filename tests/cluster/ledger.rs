@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
+use quorate::config::{RecoveryMode, Timing};
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::storage::LogStorage;
+use quorate::transport::Transport;
 use quorate::{
-    ApplyContext, Engine, Error, FileLog, FileLogOptions, LocalNetwork, LogStorage, MemoryLog, Node, NodeId,
-    Options, RecoveryMode, StateMachine, Tcp, Timing, Transport, snapshot_with_serde,
+    ApplyContext, Error, FileLog, FileLogOptions, Node, NodeId, Options, StateMachine, Tcp,
+    snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

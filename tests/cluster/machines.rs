@@ -5,9 +5,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::{Failure, Index, SerdeSnapshot};
+use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, CompactionPolicy, Engine, Error, Failure, FileLog, Index, LocalNetwork, Node, Options,
-    SerdeSnapshot, SessionOp, StartError, StateMachine, Status, snapshot_with_serde,
+    ApplyContext, CompactionPolicy, Error, FileLog, Node, Options, StartError, StateMachine, Status,
+    snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};

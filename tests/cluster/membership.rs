@@ -5,7 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate::{Engine, Error, LocalNetwork, Membership, MemoryLog, Node, NodeId, Options, Role, Status};
+use quorate::admin::Membership;
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::runtime::Role;
+use quorate::{Error, Node, NodeId, Options, Status};
 use testkit::protocol::voters;
 use tokio::task::JoinHandle;
 

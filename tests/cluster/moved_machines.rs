@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::engine::Engine;
 use quorate::{
-    ApplyContext, Engine, Error, FileLog, FileLogOptions, Node, NodeId, Options, Raft, StateMachine, Tcp,
+    ApplyContext, Error, FileLog, FileLogOptions, Node, NodeId, Options, Raft, StateMachine, Tcp,
     snapshot_with_serde,
 };
 use tests::ports::free_ports;

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use quorate::{
-    AutoEngine, DefaultEngine, Engine, FileLog, Index, LocalNetwork, MultiPaxos, Node, Options, Raft,
-    change_engine,
-};
+use quorate::admin::change_engine;
+use quorate::engine::{AutoEngine, DefaultEngine, Engine};
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::{FileLog, MultiPaxos, Node, Options, Raft};
 
 use crate::ledger::{Ledger, member, number};
 use tests::nodes::local_node;

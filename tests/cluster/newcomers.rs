@@ -1,7 +1,10 @@
 //! New nodes over TCP that were given the address of one member only.
 
 use futures::future::try_join_all;
-use quorate::{ConnectionState, Engine, MemoryLog, Node, Status, Tcp, TcpListener};
+use quorate::engine::Engine;
+use quorate::local::MemoryLog;
+use quorate::transport::{ConnectionState, TcpListener};
+use quorate::{Node, Status, Tcp};
 
 use crate::ledger::{Ledger, number};
 

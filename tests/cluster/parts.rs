@@ -7,12 +7,20 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{
-    Batch, Capabilities, Clock, DiskSpace, Effects, Engine, EngineName, EngineStatus, Event, Frame, Identity,
-    IncomingSnapshot, Lane, LogStorage, LogSummary, LogTime, Membership, NodeId, PeerProgress, Recovered,
-    SendError, Setup, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StartError,
-    StorageError, SystemClock, Time, Timer, Transport, TransportError, TransportEvent, WriteSeq,
+use quorate::admin::Membership;
+use quorate::engine::{
+    Batch, Capabilities, Effects, Engine, EngineName, EngineStatus, Event, LogSummary, PeerProgress, Setup,
+    SnapshotMark, Time, WriteSeq,
 };
+use quorate::machine::LogTime;
+use quorate::storage::{
+    DiskSpace, Identity, IncomingSnapshot, LogStorage, Recovered, SnapshotReader, SnapshotStorage,
+    SnapshotWriter, StorageError,
+};
+use quorate::transport::{
+    Clock, Frame, Lane, SendError, SystemClock, Timer, Transport, TransportError, TransportEvent,
+};
+use quorate::{NodeId, StartError};
 
 /// Which part is to panic from now on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
-use quorate::{ApplyContext, ApplyOn, Engine, Node, NodeConfig, StateMachine, snapshot_with_serde};
+use quorate::config::ApplyOn;
+use quorate::engine::Engine;
+use quorate::{ApplyContext, Node, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::lone_node;
 

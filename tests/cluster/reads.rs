@@ -3,7 +3,11 @@
 use std::any::Any;
 use std::time::{Duration, Instant};
 
-use quorate::{Engine, Error, Index, LocalNetwork, Node, Options, ReadLevel, Role};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::runtime::Role;
+use quorate::{Error, Node, Options, ReadLevel};
 use tests::nodes::local_node;
 use tokio::time::timeout;
 

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorate::engine::{Batch, WriteSeq};
+use quorate::local::{LocalNetwork, MemoryLog, MemoryReader};
 use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
-use quorate::{
-    Batch, DiskSpace, FileLog, Identity, LocalNetwork, LogStorage, MemoryLog, MemoryReader, Recovered,
-    StartError, StorageError, SystemClock, WriteSeq,
-};
+use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, StorageError};
+use quorate::transport::SystemClock;
+use quorate::{FileLog, StartError};
 use tests::{imagined::Imagined, watched::Watched};
 
 async fn start(
@@ -208,7 +209,8 @@ async fn a_full_disk_and_the_end_of_a_node_are_reported() {
 #[cfg(feature = "tcp")]
 #[tokio::test]
 async fn the_refusal_of_a_keeper_is_reported() {
-    use quorate::{Tcp, TcpListener};
+    use quorate::Tcp;
+    use quorate::transport::TcpListener;
 
     let listeners = [Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap()];
     let peers: Vec<_> = (1_u64..).zip(listeners.iter().map(TcpListener::local_addr)).collect();

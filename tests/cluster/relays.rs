@@ -4,9 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use quorate::config::SnapshotSource;
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::transport::Lane;
 use quorate::{
-    ApplyContext, CompactionPolicy, Engine, FileLog, Index, Lane, LocalNetwork, Node, NodeId, Options,
-    SnapshotSource, StateMachine, snapshot_with_serde,
+    ApplyContext, CompactionPolicy, FileLog, Node, NodeId, Options, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tests::watched::Watched;

@@ -1,6 +1,10 @@
 //! Nodes over TCP with files that stop and come back.
 
-use quorate::{CompactionPolicy, Engine, Error, FileLog, Index, LocalNetwork, LogStorage, Options};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::storage::LogStorage;
+use quorate::{CompactionPolicy, Error, FileLog, Options};
 
 use crate::ledger::{OnDisk, node_of, number};
 
@@ -88,13 +92,13 @@ pub(crate) async fn a_snapshot_is_taken_when_it_is_asked_for<E: Engine>() {
     assert_eq!(cluster.node(2).read(|ledger| ledger.0.clone()).await, Ok(all));
 }
 
-fn identity<E: Engine>(node: u64) -> quorate::Identity {
-    quorate::Identity {
-        cluster: quorate::ClusterName::new("ledger").unwrap(),
+fn identity<E: Engine>(node: u64) -> quorate::storage::Identity {
+    quorate::storage::Identity {
+        cluster: quorate::runtime::ClusterName::new("ledger").unwrap(),
         node: node.into(),
         engine: E::NAME,
-        store: quorate::StoreId::default(),
-        incarnation: quorate::Incarnation::default(),
+        store: quorate::runtime::StoreId::default(),
+        incarnation: quorate::transport::Incarnation::default(),
     }
 }
 

@@ -3,7 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use quorate::{Engine, FileLogConfig, Host, LocalNetwork, Node, RecoveryMode, SharedFileLog};
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::engine::Engine;
+use quorate::host::SharedFileLog;
+use quorate::local::LocalNetwork;
+use quorate::{Host, Node};
 use tests::sum::Sum;
 use tests::wait_while;
 

@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{Engine, Error, FileLog, FileLogOptions, LocalNetwork, Node, NodeId, Options, Status};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::{Error, FileLog, FileLogOptions, Node, NodeId, Options, Status};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::FaultPlan;
 use tokio::time::timeout;

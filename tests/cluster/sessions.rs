@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{
-    CompactionPolicy, Engine, Error, Index, Node, Options, Payload, SessionAnswer, SessionId, SessionOp,
-};
+use quorate::engine::Engine;
+use quorate::machine::{Index, Payload, SessionId};
+use quorate::runtime::SessionAnswer;
+use quorate::storage::SessionOp;
+use quorate::{CompactionPolicy, Error, Node, Options};
 
 use crate::ledger::{Ledger, OnDisk, in_memory, number};
 

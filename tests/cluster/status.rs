@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, Options, Status, SystemClock};
+use quorate::engine::Engine;
+use quorate::transport::SystemClock;
+use quorate::{Options, Status};
 use tests::nodes::lone_node;
 use tokio::time::timeout;
 

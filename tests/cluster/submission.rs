@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
-use quorate::{ApplyContext, Engine, FileLog, StateMachine, snapshot_with_serde};
+use quorate::engine::Engine;
+use quorate::{ApplyContext, FileLog, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::lone_node;
 

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::{
-    CompactionPolicy, Engine, FileLog, LocalNetwork, NewCluster, Node, NodeId, Options, StoreId,
-    UnsafeRecovery,
-};
+use quorate::admin::{NewCluster, UnsafeRecovery};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::runtime::StoreId;
+use quorate::{CompactionPolicy, FileLog, Node, NodeId, Options};
 
 use crate::ledger::{Ledger, number};
 use tests::nodes::local_node;

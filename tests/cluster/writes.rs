@@ -5,10 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{join_all, select_all, try_join_all};
-use quorate::{
-    Clock, Engine, Error, Index, LocalNetwork, MemoryLog, Node, Options, ReadLevel, SessionOp, SystemClock,
-    Tcp, TcpListener, TcpOptions,
-};
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::Index;
+use quorate::storage::SessionOp;
+use quorate::transport::{Clock, SystemClock, TcpListener};
+use quorate::{Error, Node, Options, ReadLevel, Tcp, TcpOptions};
 use tests::nodes::local_node;
 
 use crate::ledger::{Ledger, in_memory, leader, member, number};

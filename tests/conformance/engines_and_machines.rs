@@ -12,8 +12,8 @@ macro_rules! engine {
     ($name:ident, $engine:ty) => {
         #[test]
         fn $name() {
-            println!("engine {}", <$engine as quorate::Engine>::NAME);
-            conformance::engine::<$engine>(&<$engine as quorate::Engine>::Options::default());
+            println!("engine {}", <$engine as quorate::engine::Engine>::NAME);
+            conformance::engine::<$engine>(&<$engine as quorate::engine::Engine>::Options::default());
         }
     };
 }

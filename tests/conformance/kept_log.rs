@@ -5,10 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
-use quorate::{
-    Batch, Entry, Identity, Index, LogReader, LogStorage, MemoryLog, MemoryReader, Op, Recovered,
-    SnapshotStorage, StorageError, StoreId, WriteSeq,
-};
+use quorate::engine::{Batch, Entry, Op, WriteSeq};
+use quorate::local::{MemoryLog, MemoryReader};
+use quorate::machine::Index;
+use quorate::runtime::StoreId;
+use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStorage, StorageError};
 
 use crate::broken::snapshots::{Shelf, ShelfFlaw};
 

@@ -4,7 +4,9 @@ mod broken;
 mod engines_and_machines;
 mod kept_log;
 
-use quorate::{FileLog, FileLogOptions, LocalNetwork, MemoryLog, NodeId, Secret, Tcp, TcpOptions};
+use quorate::client::Secret;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::{FileLog, FileLogOptions, NodeId, Tcp, TcpOptions};
 use storage_file::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
 
@@ -99,11 +101,11 @@ async fn tcp_with_tls() {
     let authority = tests::authority::Authority::default();
     let certificate = |node: NodeId| {
         let names = ["conformance", "another"].map(|cluster| {
-            let cluster = quorate::ClusterName::new(cluster).expect("a short name");
-            quorate::Tls::name_of(&cluster, node)
+            let cluster = quorate::runtime::ClusterName::new(cluster).expect("a short name");
+            quorate::transport::Tls::name_of(&cluster, node)
         });
         let [certificate, key] = authority.issue(&[&names[0], &names[1]]);
-        quorate::Tls::from_pem(&certificate, &key, &authority.pem()).expect("they fit")
+        quorate::transport::Tls::from_pem(&certificate, &key, &authority.pem()).expect("they fit")
     };
     let certificates = [1, 2, 3].map(|node| certificate(NodeId(node)));
     let secure = |node: NodeId, tcp: Tcp| tcp.with_tls(&certificates[node.0 as usize - 1]);

@@ -6,9 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use quorate::client::Remote;
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::Raw;
+use quorate::runtime::SessionAnswer;
+use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, Client, ClientConfig, ClientListener, ClientListenerConfig, Engine, FileLog, FileLogConfig,
-    LocalNetwork, Node, NodeConfig, Queryable, Raw, Remote, SessionAnswer, SessionOp, StateMachine,
+    ApplyContext, Client, ClientListener, FileLog, Node, NodeConfig, Queryable, StateMachine,
     snapshot_with_serde,
 };
 use tempfile::TempDir;

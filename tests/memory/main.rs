@@ -14,9 +14,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use quorate::admin::NewCluster;
+use quorate::backup::restore_backup;
+use quorate::config::RecoveryMode;
+use quorate::engine::{Engine, FlowLimits};
+use quorate::machine::{Failure, Raw, Snapshot};
 use quorate::{
-    ApplyContext, Engine, Failure, FileLog, FileLogOptions, FlowLimits, NewCluster, Node, NodeId, Options,
-    Raw, RecoveryMode, Snapshot, StateMachine, Tcp, restore_backup, snapshot_with_serde,
+    ApplyContext, FileLog, FileLogOptions, Node, NodeId, Options, StateMachine, Tcp, snapshot_with_serde,
 };
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tests::nodes::lone_node;

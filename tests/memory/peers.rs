@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use quorate::{Engine, FileLog, FileLogConfig, Node, NodeId, Tcp, TcpConfig};
+use quorate::config::{FileLogConfig, TcpConfig};
+use quorate::engine::Engine;
+use quorate::{FileLog, Node, NodeId, Tcp};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::{FaultPlan, Operation};
 use tempfile::TempDir;
@@ -34,7 +36,7 @@ impl Cluster {
     async fn start<E: Engine>() -> Self {
         let listeners = try_join_all((0..3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
         let mut peers: Vec<_> =
-            (1_u64..).zip(listeners.iter().map(quorate::TcpListener::local_addr)).collect();
+            (1_u64..).zip(listeners.iter().map(quorate::transport::TcpListener::local_addr)).collect();
         let (wire, dir) = (Wire::to(peers[2].1), tempfile::tempdir().unwrap());
         peers[2].1 = wire.address();
         // A connection that the transport closed would give back what waits for it.

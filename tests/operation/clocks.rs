@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use quorate::{
-    ApplyContext, Clock, LocalNetwork, LogTime, Node, Options, StateMachine, SystemClock, Time, Timer, Timing,
-};
+use quorate::config::Timing;
+use quorate::engine::Time;
+use quorate::local::LocalNetwork;
+use quorate::machine::LogTime;
+use quorate::transport::{Clock, SystemClock, Timer};
+use quorate::{ApplyContext, Node, Options, StateMachine};
 use tests::engines::Needs;
 use tests::nodes::local_node;
 use tests::selected;

@@ -5,7 +5,11 @@ use std::fmt::Write;
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use quorate::{ApplyContext, ApplyOn, AutoEngine, LocalNetwork, Node, Options, Role, StateMachine};
+use quorate::config::ApplyOn;
+use quorate::engine::AutoEngine;
+use quorate::local::LocalNetwork;
+use quorate::runtime::Role;
+use quorate::{ApplyContext, Node, Options, StateMachine};
 use tests::engines::Needs;
 use tests::nodes::{local_node, lone_node, three_nodes};
 use tests::selected;
@@ -303,7 +307,9 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
 #[tokio::test]
 async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
     use futures::future::try_join_all;
-    use quorate::{MemoryLog, Peers, Tcp};
+    use quorate::Tcp;
+    use quorate::local::MemoryLog;
+    use quorate::transport::Peers;
 
     let (journal, _guard) = Journal::of_this_thread();
     let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
@@ -346,7 +352,8 @@ async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
 #[cfg(feature = "client")]
 #[tokio::test]
 async fn a_client_says_why_its_cluster_has_no_leader() {
-    use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Timing};
+    use quorate::config::Timing;
+    use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions};
 
     let (journal, _guard) = Journal::of_this_thread();
     let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =

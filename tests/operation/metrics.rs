@@ -11,7 +11,9 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use quorate::{ApplyOn, Host, LocalNetwork, Options, SharedMemoryLog};
+use quorate::config::ApplyOn;
+use quorate::local::{LocalNetwork, SharedMemoryLog};
+use quorate::{Host, Options};
 use tests::nodes::{lone_node, three_nodes};
 use tests::selected;
 use tests::{imagined::Imagined, stop, sum::Sum};

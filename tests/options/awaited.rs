@@ -9,7 +9,8 @@ use std::io::{self, Read, Write};
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, ThreadId};
 
-use quorate::{ApplyContext, Failure, Snapshot, StateMachine};
+use quorate::machine::{Failure, Snapshot};
+use quorate::{ApplyContext, StateMachine};
 use tests::sum::Sum;
 use tokio::runtime::Handle;
 

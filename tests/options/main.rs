@@ -22,7 +22,8 @@ tests::on_every_engine! { tests::each:
 async fn what_an_engine_cannot_work_with_keeps_its_node_from_starting() {
     use std::time::Duration;
 
-    use quorate::{MultiPaxos, MultiPaxosConfig, Options, Raft, RaftConfig};
+    use quorate::config::{MultiPaxosConfig, RaftConfig};
+    use quorate::{MultiPaxos, Options, Raft};
 
     use crate::members::refusal;
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use quorate::{ApplyOn, Engine, LocalNetwork, Node, Options};
+use quorate::config::ApplyOn;
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::{Node, Options};
 use storage_file::simulated::SimulatedDisk;
 use storage_file::{FileLog, FileLogConfig};
 use testkit::Random;
@@ -184,11 +187,11 @@ fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
     let mut options = E::Options::default();
     let any: &mut dyn Any = &mut options;
     #[cfg(feature = "raft")]
-    if let Some(raft) = any.downcast_mut::<quorate::RaftConfig>() {
+    if let Some(raft) = any.downcast_mut::<quorate::config::RaftConfig>() {
         *raft = raft.clone().choose(choose);
     }
     #[cfg(feature = "multi-paxos")]
-    if let Some(multi_paxos) = any.downcast_mut::<quorate::MultiPaxosConfig>() {
+    if let Some(multi_paxos) = any.downcast_mut::<quorate::config::MultiPaxosConfig>() {
         *multi_paxos = multi_paxos.clone().choose(choose);
     }
     options

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use quorate::Transport;
+use quorate::transport::Transport;
 use storage_file::disk::{Folder, RealFolder};
 use storage_file::faulty::{FaultPlan, Operation};
 use tests::proxy::Wire;

@@ -6,9 +6,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
+use quorate::client::Remote;
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig, TcpConfig};
+use quorate::engine::Engine;
+use quorate::transport::Peers;
 use quorate::{
-    ApplyContext, Client, ClientConfig, ClientListenerConfig, Engine, FileLog, FileLogConfig, Node,
-    NodeConfig, Peers, Queryable, Remote, StateMachine, Tcp, TcpConfig, snapshot_with_serde,
+    ApplyContext, Client, FileLog, Node, NodeConfig, Queryable, StateMachine, Tcp, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;

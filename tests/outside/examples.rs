@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate::{DefaultEngine, Engine};
+use quorate::engine::{DefaultEngine, Engine};
 use tests::programs;
 
 /// Runs an example to completion, and returns its standard output.

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, AdminRequest};
-use quorate::{
-    ConnectionState, Engine, EntryKind, Frame, Index, LogTime, Membership, NodeId, PeerConnection, Time,
-};
+use quorate::NodeId;
+use quorate::admin::Membership;
+use quorate::engine::{Engine, EntryKind, Time};
+use quorate::machine::{Index, LogTime};
+use quorate::transport::{ConnectionState, Frame, PeerConnection};
 
 use crate::pair::kind;
 use crate::trio::Trio;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use node::AdminRequest;
-use quorate::{Engine, Error, NodeId};
+use quorate::engine::Engine;
+use quorate::{Error, NodeId};
 
 use crate::pair::Pair;
 use crate::trio::{STEP, Trio};

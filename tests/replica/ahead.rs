@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use node::Options;
-use quorate::{CompactionPolicy, Engine};
+use quorate::CompactionPolicy;
+use quorate::engine::Engine;
 
 use super::trio::Trio;
 

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use node::Options;
-use quorate::{CompactionPolicy, DiskSpace, Engine, Index};
+use quorate::CompactionPolicy;
+use quorate::engine::Engine;
+use quorate::machine::Index;
+use quorate::storage::DiskSpace;
 
 use super::trio::{STEP, Trio};
 

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use node::{AdminRequest, Applier, Reply, SessionAnswer};
-use quorate::{
-    ApplyContext, Engine, Error, Membership, NodeId, Role, SessionId, SessionOp, StateMachine,
-    snapshot_with_serde,
-};
+use quorate::admin::Membership;
+use quorate::engine::Engine;
+use quorate::machine::SessionId;
+use quorate::runtime::Role;
+use quorate::storage::SessionOp;
+use quorate::{ApplyContext, Error, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use crate::trio::{STEP, Trio, WORD};

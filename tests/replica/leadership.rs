@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use node::AdminRequest;
-use quorate::{Engine, Role};
+use quorate::engine::Engine;
+use quorate::runtime::Role;
 
 use crate::pair::Pair;
 use crate::trio::Trio;

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::ApplyWork;
-use quorate::{DiskSpace, Engine, Error, Index, LogTime, NodeId, Op, Role, Time};
+use quorate::engine::{Engine, Op, Time};
+use quorate::machine::{Index, LogTime};
+use quorate::runtime::Role;
+use quorate::storage::DiskSpace;
+use quorate::{Error, NodeId};
 
 use crate::pair::{Pair, mark, member};
 

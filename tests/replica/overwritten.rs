@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Raft, Role};
+use quorate::Raft;
+use quorate::runtime::Role;
 
 use crate::trio::Trio;
 

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, ApplyWork, Options, OutgoingFrame};
-use quorate::{
-    Engine, Error, Frame, Generation, Incarnation, Index, LogTime, Membership, NodeId, Role, SnapshotMark,
-    StoreId, Time,
-};
+use quorate::admin::Membership;
+use quorate::engine::{Engine, Generation, SnapshotMark, Time};
+use quorate::machine::{Index, LogTime};
+use quorate::runtime::{Role, StoreId};
+use quorate::transport::{Frame, Incarnation};
+use quorate::{Error, NodeId};
 use testkit::protocol::voters;
 
 use crate::stepped::{SteppedReplica, Store};

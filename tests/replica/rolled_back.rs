@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, Frame, LogTime, NodeId, TransportEvent};
+use quorate::NodeId;
+use quorate::engine::Engine;
+use quorate::machine::LogTime;
+use quorate::transport::{Frame, TransportEvent};
 
 use crate::pair::kind;
 use crate::trio::{STEP, Trio};

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{DiskSpace, Engine, NodeId, Role};
+use quorate::NodeId;
+use quorate::engine::Engine;
+use quorate::runtime::Role;
+use quorate::storage::DiskSpace;
 
 use crate::pair::Pair;
 use crate::trio::Trio;

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Applier, ApplyWork};
-use quorate::{Engine, Index, LogTime, SessionOp, Time};
+use quorate::engine::{Engine, Time};
+use quorate::machine::{Index, LogTime};
+use quorate::storage::SessionOp;
 use tests::sum::Sum;
 
 use crate::pair::member;

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use node::{Action, ApplyWork};
-use quorate::{Engine, Error, Index};
+use quorate::Error;
+use quorate::engine::Engine;
+use quorate::machine::Index;
 
 use crate::pair::{Pair, mark, member};
 

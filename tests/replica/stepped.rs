@@ -5,10 +5,13 @@ use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
 use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Options, Outputs, Replica, Start};
-use quorate::{
-    ClusterName, Engine, Entry, Frame, Identity, Incarnation, Index, LogTime, Membership, NodeId, Recovered,
-    SnapshotMark, StoreId, Time, TransportEvent,
-};
+use quorate::NodeId;
+use quorate::admin::Membership;
+use quorate::engine::{Engine, Entry, SnapshotMark, Time};
+use quorate::machine::{Index, LogTime};
+use quorate::runtime::{ClusterName, StoreId};
+use quorate::storage::{Identity, Recovered};
+use quorate::transport::{Frame, Incarnation, TransportEvent};
 use testkit::protocol::EngineDisk;
 
 /// A snapshot: its mark, and all commands applied.

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, AdminRequest, Options, OutgoingFrame};
-use quorate::{
-    Engine, Error, Frame, Incarnation, Lane, LogTime, Membership, NodeId, SessionOp, StoreId, Time,
-    TransportEvent,
-};
+use quorate::admin::Membership;
+use quorate::engine::{Engine, Time};
+use quorate::machine::LogTime;
+use quorate::runtime::StoreId;
+use quorate::storage::SessionOp;
+use quorate::transport::{Frame, Incarnation, Lane, TransportEvent};
+use quorate::{Error, NodeId};
 use testkit::protocol::voters;
 
 use crate::pair::kind;

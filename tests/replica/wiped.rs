@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use node::AdminRequest;
-use quorate::{Engine, Error, Membership, NodeId};
+use quorate::admin::Membership;
+use quorate::engine::Engine;
+use quorate::{Error, NodeId};
 
 use crate::trio::{STEP, Trio};
 

@@ -54,13 +54,7 @@ const ARROWS: [(&str, &[&str], &[&str]); 17] = [
             "quorate-client",
         ],
         // Of the manual, and of the example kv.
-        &[
-            "quorate-coordination",
-            "quorate-discovery",
-            "quorate-partitions",
-            "quorate-status-page",
-            "quorate-transactions",
-        ],
+        &["quorate-coordination", "quorate-discovery", "quorate-partitions", "quorate-transactions"],
     ),
 ];
 
@@ -133,13 +127,13 @@ fn facade_complaints(source: &Source, facade: &[TokenTree]) -> Vec<String> {
         Some(body.windows(3).find(|item| is(&item[0], "pub") && is(&item[1], "struct"))?[2].to_string())
     });
     let missing = declared.filter(|options| !contains(facade, options));
-    missing.map(|options| format!("{}: src/lib.rs does not export {options}", source.path)).collect()
+    missing.map(|options| format!("{}: src/config.rs does not export {options}", source.path)).collect()
 }
 
 #[test]
 fn all_that_can_be_set_is_exported_by_the_facade() {
     let files = files("rs");
-    let facade = files.iter().find(|source| source.path == "src/lib.rs").expect("it is there").tokens();
+    let facade = files.iter().find(|source| source.path == "src/config.rs").expect("it is there").tokens();
     // What is built on the framework has options of its own.
     let parts = files.iter().filter(|source| !source.path.starts_with("extensions/"));
     assert_none(parts.flat_map(|source| facade_complaints(source, &facade)));

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 #[cfg(feature = "raft")]
 use testkit::transcript::play;
 use testkit::transcript::{HardState, check_folder};

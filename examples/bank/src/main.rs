@@ -8,7 +8,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use quorate::engine::Prng;
-use quorate::{Host, LocalNetwork, Raft, SharedFileLog};
+use quorate::host::SharedFileLog;
+use quorate::local::LocalNetwork;
+use quorate::{Host, Raft};
 use quorate_partitions::Partitions;
 use quorate_transactions::{Error, Table, Tablet};
 use tokio::runtime::Runtime;

@@ -15,7 +15,9 @@ use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use quorate::{ApplyContext, ClusterId, Failure, FileLog, Index, Node, Raft, Snapshot, StateMachine, Tcp};
+use quorate::machine::{Failure, Index, Snapshot};
+use quorate::runtime::ClusterId;
+use quorate::{ApplyContext, FileLog, Node, Raft, StateMachine, Tcp};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TransactionError};
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;

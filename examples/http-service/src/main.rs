@@ -118,7 +118,7 @@ struct Options {
     /// The data directory
     #[arg(long)]
     data: PathBuf,
-    /// The addresses at which the members reach each other. Keep these ports private, or use `quorate::Tls`
+    /// The addresses at which the members reach each other. Keep these ports private, or use `quorate::transport::Tls`
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003")]
     peers: Vec<String>,
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use ::tests::browser::Browser;
 use ::tests::sum::Sum;
 use clap::Parser;
-use quorate::{LocalNetwork, MemoryLog, Node, Raft};
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::{Node, Raft};
 use serde_json::json;
 use testkit::Random;
 

@@ -7,10 +7,10 @@
 use std::env::{args, var};
 use std::error::Error;
 
-use quorate::{
-    ApplyContext, ClientAccess, ClientListenerConfig, FileLog, Node, Permission, Queryable, Raft,
-    RestoreListener, Secret, StateMachine, Tcp, snapshot_with_serde,
-};
+use quorate::backup::RestoreListener;
+use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::config::ClientListenerConfig;
+use quorate::{ApplyContext, FileLog, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use status_page::{PagePassword, StatusPageConfig};
 use tokio::signal::unix::{SignalKind, signal};

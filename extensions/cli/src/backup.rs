@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate::{AdminClient, BackupInfo, Error};
+use quorate::Error;
+use quorate::admin::AdminClient;
+use quorate::backup::BackupInfo;
 use serde_json::json;
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};

@@ -4,7 +4,10 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate::{AdminClient, ConnectionState, Error, Membership, NodeId, Role};
+use quorate::admin::{AdminClient, Membership};
+use quorate::runtime::Role;
+use quorate::transport::ConnectionState;
+use quorate::{Error, NodeId};
 use serde_json::json;
 
 use crate::failure::Failure;

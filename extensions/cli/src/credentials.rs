@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate::client::{ClientCredentials, ClientTls, Secret};
 use quorate::transport::TransportError;
-use quorate::{ClientCredentials, ClientTls, Secret};
 
 #[derive(Args, Debug)]
 pub(crate) struct Credentials {

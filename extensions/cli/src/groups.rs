@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Error, GroupId, GroupStatus};
+use quorate::Error;
+use quorate::admin::GroupStatus;
+use quorate::host::GroupId;
 use serde_json::{Value, json};
 
 use crate::options::Options;

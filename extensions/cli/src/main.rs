@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
-use quorate::{AdminClient, Membership};
+use quorate::admin::{AdminClient, Membership};
 use serde_json::json;
 
 use failure::Failure;

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures::future::{join_all, join3};
-use quorate::{AdminClient, ClusterId, Error, Membership, Role, Status};
+use quorate::admin::{AdminClient, Membership};
+use quorate::runtime::{ClusterId, Role};
+use quorate::{Error, Status};
 use status_page::{Connection, Member, Remedy, Report, StatusPageConfig, problems};
 use tokio::time::timeout;
 

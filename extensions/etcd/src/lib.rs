@@ -5,7 +5,8 @@
 //! [`Server`]:
 //!
 //! ```no_run
-//! use quorate::{LocalNetwork, MemoryLog, Node, Raft};
+//! use quorate::local::{LocalNetwork, MemoryLog};
+//! use quorate::{Node, Raft};
 //! use quorate_etcd::{Server, State};
 //! use tokio::net::TcpListener;
 //!

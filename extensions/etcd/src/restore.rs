@@ -5,9 +5,10 @@ use std::io::{self, BufWriter};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use quorate::{
-    BackupError, BackupInfo, Engine, FileLog, MultiPaxos, NewCluster, Paxos, Raft, restore_backup,
-};
+use quorate::admin::NewCluster;
+use quorate::backup::{BackupError, BackupInfo, restore_backup};
+use quorate::engine::Engine;
+use quorate::{FileLog, MultiPaxos, Paxos, Raft};
 use quorate_etcd::{State, snapshot_to_backup};
 
 use crate::flags::{EngineChoice, Origin, Settings};

@@ -9,7 +9,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join;
-use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, Secret, StartError, Tcp, TransportError};
+use quorate::client::Secret;
+use quorate::transport::TransportError;
+use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
 use quorate_etcd::{PortServices, Server, State, Tls};
 use tokio::net::{TcpListener, lookup_host};
 use tokio::signal::unix::{SignalKind, signal};
@@ -101,12 +103,14 @@ pub async fn run(settings: Settings) -> Result<(), String> {
 }
 
 /// Loads the peer certificates. As in etcd, they must name the members' hosts.
-fn peer_tls(settings: &Settings) -> Result<Option<quorate::Tls>, TransportError> {
+fn peer_tls(settings: &Settings) -> Result<Option<quorate::transport::Tls>, TransportError> {
     let Some(files) = &settings.peer_tls else { return Ok(None) };
-    Ok(Some(quorate::Tls::from_files(&files.certificate, &files.key, &files.authority)?.naming_hosts()))
+    Ok(Some(
+        quorate::transport::Tls::from_files(&files.certificate, &files.key, &files.authority)?.naming_hosts(),
+    ))
 }
 
-async fn reload(tls: quorate::Tls) {
+async fn reload(tls: quorate::transport::Tls) {
     loop {
         sleep(TLS_RELOAD_INTERVAL).await;
         if let Err(error) = tls.reload() {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate::LogTime;
+use quorate::machine::LogTime;
 
 /// Returns the Unix time in milliseconds, which is the unit of log time.
 pub(crate) fn wall_time() -> LogTime {

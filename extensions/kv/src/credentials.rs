@@ -5,9 +5,12 @@ use std::path::{Path, PathBuf};
 use std::{future::Ready, io};
 
 use clap::Args;
+use quorate::Tcp;
 #[cfg(not(feature = "tls"))]
-use quorate::{Address, Permission};
-use quorate::{ClientAccess, Secret, Tcp};
+use quorate::client::Permission;
+use quorate::client::{ClientAccess, Secret};
+#[cfg(not(feature = "tls"))]
+use quorate::transport::Address;
 #[cfg(not(feature = "tls"))]
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
@@ -44,15 +47,15 @@ pub(crate) struct LoadedCredentials {
     /// The secret that the members share.
     pub secret: Option<Secret>,
     #[cfg(feature = "tls")]
-    tls: Option<quorate::Tls>,
+    tls: Option<quorate::transport::Tls>,
     /// The TLS configuration of the ports for clients.
     pub client_tls: Option<ListenerTls>,
 }
 
 #[cfg(feature = "tls")]
-pub(crate) use quorate::{ClientTls, ListenerTls};
+pub(crate) use quorate::client::{ClientTls, ListenerTls};
 
-/// An uninhabited placeholder for `quorate::ListenerTls`, in builds without the feature `tls`.
+/// An uninhabited placeholder for `quorate::client::ListenerTls`, in builds without the feature `tls`.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
 pub(crate) enum ListenerTls {}
@@ -68,7 +71,7 @@ impl ListenerTls {
     }
 }
 
-/// An uninhabited placeholder for `quorate::ClientTls`, in builds without the feature `tls`.
+/// An uninhabited placeholder for `quorate::client::ClientTls`, in builds without the feature `tls`.
 #[cfg(not(feature = "tls"))]
 #[derive(Clone, Debug)]
 pub(crate) enum ClientTls {}
@@ -98,7 +101,7 @@ impl Credentials {
         {
             let tls = match (&self.tls_cert, &self.tls_key, &self.tls_ca) {
                 (Some(certificate), Some(key), Some(authority)) => {
-                    Some(quorate::Tls::from_files(certificate, key, authority))
+                    Some(quorate::transport::Tls::from_files(certificate, key, authority))
                 }
                 _ => None,
             };

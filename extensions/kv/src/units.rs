@@ -60,7 +60,9 @@ pub(crate) fn connect_address(text: &str) -> Result<String, String> {
     let text = text.trim();
     let port = text.strip_prefix(':').unwrap_or(text);
     let address = if port.parse::<u16>().is_ok() { format!("127.0.0.1:{port}") } else { text.to_owned() };
-    quorate::Address::to_dial(&address).map(|address| address.to_string()).map_err(|error| error.to_string())
+    quorate::transport::Address::to_dial(&address)
+        .map(|address| address.to_string())
+        .map_err(|error| error.to_string())
 }
 
 /// Parses an address to listen on. A port alone, such as 7000 or :7000, means all interfaces.
@@ -70,7 +72,7 @@ pub(crate) fn listen_address(text: &str) -> Result<String, String> {
     if port.parse::<u16>().is_ok() {
         return Ok(format!("0.0.0.0:{port}"));
     }
-    match text.parse::<quorate::Address>() {
+    match text.parse::<quorate::transport::Address>() {
         Ok(address) => Ok(address.to_string()),
         Err(error) => Err(error.to_string()),
     }

@@ -5,7 +5,8 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use quorate::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
+use quorate::machine::{Index, LogTime, Snapshot};
+use quorate::{ApplyContext, StateMachine};
 use quorate_kv::state::command::Step;
 use quorate_kv::state::store::Store;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};

@@ -62,7 +62,7 @@ impl MultiPaxos {
         if self.change.is_in_progress() || self.is_change_open() || !self.is_settled() {
             return Err(MembershipChange::ENDING); // possibly the change of an earlier leader
         }
-        if leading.barrier().is_none() || self.transfer.is_under_way() {
+        if leading.barrier().is_none() || self.transfer.is_in_progress() {
             return Err(Refusal::NotYet(NOT_NOW));
         }
         Ok(())
@@ -72,7 +72,7 @@ impl MultiPaxos {
     /// but may precede the step that promotes a member to voter.
     pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
         let State::Proposing(leading) = &self.state else { return };
-        let may_propose = leading.barrier().is_some() && !self.transfer.is_under_way();
+        let may_propose = leading.barrier().is_some() && !self.transfer.is_in_progress();
         let newest = self.configurations.newest();
         if !may_propose
             || self.change.is_written()

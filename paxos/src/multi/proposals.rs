@@ -11,7 +11,7 @@ impl MultiPaxos {
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let (proposal, ballot) = (entry.proposal, self.acceptor.promised());
         let outcome = match &mut self.state {
-            State::Proposing(leading) if leading.barrier().is_some() && !self.transfer.is_under_way() => {
+            State::Proposing(leading) if leading.barrier().is_some() && !self.transfer.is_in_progress() => {
                 if entry.kind == EntryKind::Membership {
                     Outcome::Refused(Refusal::Invalid("a membership is changed by asking for the change"))
                 } else {
@@ -44,7 +44,7 @@ impl MultiPaxos {
     pub(super) fn may_propose(&self, leading: &Leadership) -> bool {
         let is_next = leading.queue.is_empty() && leading.membership.is_none();
         is_next
-            && !self.transfer.is_under_way()
+            && !self.transfer.is_in_progress()
             && leading.next <= leading.free_upto
             && self.is_in_window(leading.next)
     }

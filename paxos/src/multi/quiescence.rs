@@ -29,7 +29,7 @@ impl MultiPaxos {
                     && leading.membership.is_none()
                     && leading.reads.is_empty()
                     && !self.change.is_in_progress()
-                    && !self.transfer.is_under_way()
+                    && !self.transfer.is_in_progress()
                     && leading.peers.iter().all(needs_nothing)
             }
             State::PreVote(_) => false,

@@ -4,10 +4,11 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use quorate::{
-    ApplyContext, Engine, FileLog, Index, LocalNetwork, Node, NodeId, StateMachine, Timing,
-    snapshot_with_serde,
-};
+use quorate::config::Timing;
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::Index;
+use quorate::{ApplyContext, FileLog, Node, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize, Serializer};
 use tests::nodes::local_node;
 use tests::stop;

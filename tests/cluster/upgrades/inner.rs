@@ -2,7 +2,8 @@
 
 use std::marker::PhantomData;
 
-use quorate::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
+use quorate::engine::Engine;
+use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

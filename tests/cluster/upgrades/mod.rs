@@ -29,10 +29,10 @@ mod unstated;
 
 use std::time::Duration;
 
-use quorate::{
-    Engine, Error, FileLog, FileLogOptions, LocalNetwork, Node, Options, RecoveryMode, StartError,
-    StateMachine, Timing,
-};
+use quorate::config::{RecoveryMode, Timing};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::{Error, FileLog, FileLogOptions, Node, Options, StartError, StateMachine};
 use tempfile::TempDir;
 use tests::nodes::local_node;
 use tests::stop;

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use consensus_api::PayloadSchema;
-use quorate::{Engine, Error, Node, StateMachine};
+use quorate::engine::Engine;
+use quorate::{Error, Node, StateMachine};
 use tests::stop;
 use tokio::time::{sleep, timeout};
 

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use quorate::{
-    IncomingSnapshot, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
-};
+use quorate::engine::SnapshotMark;
+use quorate::storage::{IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError};
 
 use crate::kept_log::{SharedDisk, lock};
 

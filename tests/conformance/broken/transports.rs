@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use quorate::{
-    ClusterName, Frame, Identity, Lane, LocalNetwork, LocalTransport, NodeId, SendError, Transport,
-    TransportError, TransportEvent,
-};
+use quorate::NodeId;
+use quorate::local::{LocalNetwork, LocalTransport};
+use quorate::runtime::ClusterName;
+use quorate::storage::Identity;
+use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
 use testkit::conformance::transport;
 
 use super::assert_breaks;

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate::{
-    ApplyContext, Error, MemoryLog, Node, NodeId, PeerConnection, StateMachine, Tcp, TcpOptions,
-    snapshot_with_serde,
-};
+use quorate::local::MemoryLog;
+use quorate::transport::PeerConnection;
+use quorate::{ApplyContext, Error, Node, NodeId, StateMachine, Tcp, TcpOptions, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -52,7 +51,7 @@ impl Cluster {
         }
         // A dead peer is found within a second.
         let options = TcpOptions { silence_max: Duration::from_secs(1), ..TcpOptions::default() };
-        let start = |(id, listener): (u64, quorate::TcpListener)| {
+        let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
             Node::builder("chaos", id, MEMBERS, Heard::default())
                 .storage(MemoryLog::new())
                 .transport(listener.with_peers(id, &peers[&id]).with_options(options.clone()))

@@ -5,7 +5,8 @@ mod cluster;
 use std::time::Duration;
 
 use cluster::on_a_cluster;
-use quorate::{ConnectionState, NodeId, PeerConnection};
+use quorate::NodeId;
+use quorate::transport::{ConnectionState, PeerConnection};
 use tests::proxy::Fault;
 use tokio::time::sleep;
 

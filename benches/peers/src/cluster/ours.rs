@@ -3,7 +3,9 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use quorate::{CompactionPolicy, Engine, Node, Options, Raw, ReadLevel, local};
+use quorate::engine::Engine;
+use quorate::machine::Raw;
+use quorate::{CompactionPolicy, Node, Options, ReadLevel, local};
 use tokio::time::timeout;
 
 use super::{CATCH_UP_MAX, Cluster};

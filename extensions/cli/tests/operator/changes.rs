@@ -1,6 +1,7 @@
 //! Tests of learners, address changes and forced removals.
 
-use quorate::{LocalNetwork, NodeId};
+use quorate::NodeId;
+use quorate::local::LocalNetwork;
 
 use crate::{cluster, cluster_on, endpoints, run_until, wait_for};
 

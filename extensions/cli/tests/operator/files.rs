@@ -6,7 +6,8 @@ use std::os::unix::net::UnixListener;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate::{BackupError, BackupUpload, ClientAccess, Permission, RestoreListener, Secret};
+use quorate::backup::{BackupError, BackupUpload, RestoreListener};
+use quorate::client::{ClientAccess, Permission, Secret};
 use tokio::io::{AsyncReadExt, copy, sink};
 
 use crate::{SECRET, cluster, quorate};

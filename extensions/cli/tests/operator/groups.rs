@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::{
-    Client, ClientAccess, ClientConfig, ClientListener, ClientListenerConfig, Error, FileLogConfig, Host,
-    LocalNetwork, Node, Permission, Raft, Remote, Secret, SharedFileLog, Tcp,
-};
+use quorate::client::{ClientAccess, Permission, Remote, Secret};
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
+use quorate::host::SharedFileLog;
+use quorate::local::LocalNetwork;
+use quorate::{Client, ClientListener, Error, Host, Node, Raft, Tcp};
 use serde_json::{Value, from_str, json};
 use tests::sum::Sum;
 
@@ -76,8 +77,9 @@ async fn clients_reach_named_group_while_groups_are_added_and_removed() {
     // Removing a group also affects open connections.
     let first = Remote::new("counters", addresses(&machines)[0].1.clone()).in_group(7);
     let ask = async || {
-        let request = quorate::ClientRequest::Query { level: seven.own_writes(), query: Vec::new().into() };
-        quorate::Endpoint::ask(&first, request).await
+        let request =
+            quorate::client::ClientRequest::Query { level: seven.own_writes(), query: Vec::new().into() };
+        quorate::client::Endpoint::ask(&first, request).await
     };
     ask().await.unwrap();
     assert!(machines[0].listener.remove_group(7) && !machines[0].listener.remove_group(7));

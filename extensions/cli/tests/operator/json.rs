@@ -1,6 +1,6 @@
 //! Tests of results and errors with `--json`.
 
-use quorate::{BackupError, BackupUpload};
+use quorate::backup::{BackupError, BackupUpload};
 use serde_json::{Value, from_str, json};
 use tokio::io::{copy, sink};
 use tokio::sync::Notify;

@@ -1,10 +1,11 @@
 //! Tests that listeners log when they admit unauthenticated clients, and when a request panics.
 
-use quorate::{
-    ApplyContext, ClientAccess, ClientListenerConfig, ClientReply, ClientRequest, Endpoint, Error,
-    LocalNetwork, MemoryLog, Node, Payload, Permission, Queryable, Raft, ReadLevel, Remote, RestoreListener,
-    Secret, StateMachine, snapshot_with_serde,
-};
+use quorate::backup::RestoreListener;
+use quorate::client::{ClientAccess, ClientReply, ClientRequest, Endpoint, Permission, Remote, Secret};
+use quorate::config::ClientListenerConfig;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::Payload;
+use quorate::{ApplyContext, Error, Node, Queryable, Raft, ReadLevel, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tempfile::NamedTempFile;
 use tests::sum::Sum;

@@ -14,10 +14,12 @@ mod terminal;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate::{
-    ClientAccess, ClientListener, ClientListenerConfig, FileLog, ListenerTls, LocalNetwork, MemoryLog,
-    NewCluster, Node, Permission, Raft, RestoreListener, Secret, restore_backup,
-};
+use quorate::admin::NewCluster;
+use quorate::backup::{RestoreListener, restore_backup};
+use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
+use quorate::config::ClientListenerConfig;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::{ClientListener, FileLog, Node, Raft};
 use rcgen::{CertificateParams, KeyPair};
 use tempfile::NamedTempFile;
 use tests::sum::Sum;

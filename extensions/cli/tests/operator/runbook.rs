@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use quorate::{Client, ClientConfig, Remote, Secret};
+use quorate::Client;
+use quorate::client::{Remote, Secret};
+use quorate::config::ClientConfig;
 use tempfile::TempDir;
 use tests::process::Process;
 use tests::sum::Sum;

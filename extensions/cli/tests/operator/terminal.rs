@@ -2,7 +2,8 @@
 
 use std::process::Stdio;
 
-use quorate::{LocalNetwork, NodeId};
+use quorate::NodeId;
+use quorate::local::LocalNetwork;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;

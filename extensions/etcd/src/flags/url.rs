@@ -1,6 +1,6 @@
 //! Parses and normalizes the URLs in flags.
 
-use quorate::Address;
+use quorate::transport::Address;
 
 /// Parses a comma-separated list of URLs, and normalizes each.
 ///

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordination::{Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches};
-use quorate::{Error, Index, Node, NodeId, ReadLevel, Status as NodeStatus};
+use quorate::machine::Index;
+use quorate::{Error, Node, NodeId, ReadLevel, Status as NodeStatus};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
-use quorate::{ReadLevel, Role};
+use quorate::ReadLevel;
+use quorate::runtime::Role;
 
 use crate::member::availability::has_leader;
 use crate::member::{LOCAL, Member, VERSION};

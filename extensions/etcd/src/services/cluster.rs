@@ -1,7 +1,9 @@
 //! etcd's Cluster service: membership changes and the member list.
 
 use coordination::Done;
-use quorate::{Address, ConnectionState, Error, Membership, NodeId, ReadLevel};
+use quorate::admin::Membership;
+use quorate::transport::{Address, ConnectionState};
+use quorate::{Error, NodeId, ReadLevel};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_admin_error, from_node_error};

@@ -10,7 +10,7 @@
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use consensus_api::ClusterName;
-use quorate::write_backup;
+use quorate::backup::write_backup;
 use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;
@@ -26,7 +26,7 @@ const HASH_BYTES: u64 = 32;
 /// Buffer size for hashing the file.
 const READ_BYTES: u64 = 256 << 10;
 
-/// Converts a snapshot file into a backup from which [`restore_backup`](quorate::restore_backup) can start a cluster. The same file always
+/// Converts a snapshot file into a backup from which [`restore_backup`](quorate::backup::restore_backup) can start a cluster. The same file always
 /// gives the same backup. Returns warnings for the operator. The function blocks, and holds the state in memory.
 ///
 /// The file is the output of `etcdctl snapshot save`, from etcd or any version of this server, or etcd's `member/snap/db`.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! State ─► export ─► bolt::Writer ─► stream ─► `etcdctl snapshot save`
-//! file ─► bolt::Reader ─► import ─► State ─► `quorate::write_backup` ─► `quorate::restore_backup`
+//! file ─► bolt::Reader ─► import ─► State ─► `quorate::backup::write_backup` ─► `quorate::backup::restore_backup`
 //! ```
 
 mod bolt;

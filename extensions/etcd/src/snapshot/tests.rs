@@ -6,10 +6,11 @@ use bytes::Bytes;
 use consensus_api::Prng;
 use coordination::{Command, Delete, Event, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction};
 use prost::Message;
-use quorate::{
-    ApplyContext, BackupInfo, Index, LocalNetwork, LogTime, MemoryLog, NewCluster, Node, NodeId, Raft,
-    Snapshot, StateMachine, restore_backup,
-};
+use quorate::admin::NewCluster;
+use quorate::backup::{BackupInfo, restore_backup};
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::{Index, LogTime, Snapshot};
+use quorate::{ApplyContext, Node, NodeId, Raft, StateMachine};
 use sha2::{Digest, Sha256};
 
 use super::bolt::{Bucket, Reader, Writer};

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BytesMut;
 use coordination::{Done, Store, StoreSnapshot, Watches};
-use quorate::{ApplyContext, Failure, LogTime, NodeId, Payload, Snapshot, StateMachine};
+use quorate::machine::{Failure, LogTime, Payload, Snapshot};
+use quorate::{ApplyContext, NodeId, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

@@ -1,7 +1,7 @@
 //! Tests of each snapshot format, and of rejected commands.
 
 use coordination::{LeaseId, Put, Transaction};
-use quorate::Index;
+use quorate::machine::Index;
 
 use super::*;
 use crate::accounts::{Access, Hidden};

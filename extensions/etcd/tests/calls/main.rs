@@ -23,7 +23,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::{LocalNetwork, MemoryLog, Node, NodeConfig, Raft};
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::{Node, NodeConfig, Raft};
 use quorate_etcd::{PortServices, Server, ServerConfig, State, Tls};
 use tokio::net::TcpListener;
 use tokio::time::timeout;

@@ -10,7 +10,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Client, ClientConfig, ClientCredentials, Error, Remote, Secret};
+use quorate::client::{ClientCredentials, Remote, Secret};
+use quorate::config::ClientConfig;
+use quorate::{Client, Error};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use clap::{ArgGroup, Args, Parser};
-use quorate::Peers;
+use quorate::transport::Peers;
 
 use crate::cli::restore::Restore;
 use crate::credentials::Credentials;

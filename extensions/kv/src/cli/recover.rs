@@ -1,9 +1,11 @@
 //! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is lost.
 
-use quorate::{
-    Engine, FileLog, FileLogOptions, LogStorage, NewCluster, NodeId, RecoveryMode, StartError, StorageError,
-    StoreId, UnsafeRecovery,
-};
+use quorate::admin::{NewCluster, UnsafeRecovery};
+use quorate::config::RecoveryMode;
+use quorate::engine::Engine;
+use quorate::runtime::StoreId;
+use quorate::storage::{LogStorage, StorageError};
+use quorate::{FileLog, FileLogOptions, NodeId, StartError};
 
 use crate::cli::options::Recovery;
 use crate::console;

@@ -3,7 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate::{Engine, FileLog, NewCluster, NodeId, restore_backup};
+use quorate::admin::NewCluster;
+use quorate::backup::restore_backup;
+use quorate::engine::Engine;
+use quorate::{FileLog, NodeId};
 use tokio::fs::File;
 
 use crate::console;
@@ -41,7 +44,7 @@ pub(crate) struct Restore {
 /// Creates the new member's log from the backup. An error names the fault of the backup or the directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), String> {
     match options.engine {
-        None => run_with::<quorate::DefaultEngine>(options).await,
+        None => run_with::<quorate::engine::DefaultEngine>(options).await,
         #[cfg(feature = "__raft")]
         Some(EngineChoice::Raft) => run_with::<quorate::Raft>(options).await,
         #[cfg(feature = "__multi-paxos")]
@@ -77,7 +80,8 @@ mod tests {
     use std::{env, fs, process};
 
     use clap::Parser;
-    use quorate::{LocalNetwork, Node};
+    use quorate::Node;
+    use quorate::local::LocalNetwork;
 
     use super::*;
     use crate::cli::options::{Options, Subcommand};

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate::{Peers, Role, Status, Tcp};
+use quorate::runtime::Role;
+use quorate::transport::Peers;
+use quorate::{Status, Tcp};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate::{ClientAccess, ClientListener, ClientListenerConfig, Node, Permission, Queryable, Secret};
+use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::config::ClientListenerConfig;
+use quorate::{ClientListener, Node, Queryable};
 
 use crate::clock::wall_time;
 use crate::protocol::limits::Limits;

@@ -13,7 +13,8 @@ use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use quorate::{FileLog, Node, NodeId, Peers, StartError, TcpListener as PeerListener};
+use quorate::transport::{Peers, TcpListener as PeerListener};
+use quorate::{FileLog, Node, NodeId, StartError};
 use tokio::net::{TcpSocket, lookup_host};
 use tokio::runtime;
 use tokio::spawn;
@@ -193,12 +194,13 @@ impl Member {
             None => builder.start(),
             #[cfg(feature = "__raft")]
             Some(EngineChoice::Raft) => {
-                let options = quorate::RaftConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
+                let options = quorate::config::RaftConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
                 builder.engine::<quorate::Raft>().engine_options(options).start()
             }
             #[cfg(feature = "__multi-paxos")]
             Some(EngineChoice::MultiPaxos) => {
-                let options = quorate::MultiPaxosConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
+                let options =
+                    quorate::config::MultiPaxosConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
                 builder.engine::<quorate::MultiPaxos>().engine_options(options).start()
             }
             #[cfg(feature = "__paxos")]

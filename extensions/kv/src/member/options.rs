@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use quorate::{FileLogOptions, NodeConfig, RecoveryMode};
+use quorate::config::RecoveryMode;
+use quorate::{FileLogOptions, NodeConfig};
 
 use crate::member::client_port::ClientSecrets;
 use crate::protocol::limits::Limits;

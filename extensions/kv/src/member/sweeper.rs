@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Index, LogTime, Node, ReadLevel, Role, Status};
+use quorate::machine::{Index, LogTime};
+use quorate::runtime::Role;
+use quorate::{Node, ReadLevel, Status};
 use tokio::time::sleep;
 
 use crate::clock::wall_time;

@@ -4,7 +4,11 @@
 
 use std::fmt::Write;
 
-use quorate::{ClusterId, ConnectionState, Error, Index, Membership, Node, NodeId, Role, Status};
+use quorate::admin::Membership;
+use quorate::machine::Index;
+use quorate::runtime::{ClusterId, Role};
+use quorate::transport::ConnectionState;
+use quorate::{Error, Node, NodeId, Status};
 
 use crate::protocol::grammar::{Parsed, Words};
 use crate::protocol::reply::{Reply, no_leader_suffix};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Index, ReadLevel};
+use quorate::ReadLevel;
+use quorate::machine::Index;
 
 use crate::state::integer;
 

@@ -3,7 +3,8 @@
 //! They use optimistic concurrency control: read the key, propose the write on condition that the version is unchanged, and retry on conflict.
 
 use bytes::Bytes;
-use quorate::{Error, Index, LogTime, Node};
+use quorate::machine::{Index, LogTime};
+use quorate::{Error, Node};
 
 use crate::clock::wall_time;
 use crate::protocol::decimal::Decimal;

@@ -1,7 +1,7 @@
 //! [`ReplyFormat`]: derives the reply to a Redis command from the response to the store command that implements it.
 
 use bytes::Bytes;
-use quorate::LogTime;
+use quorate::machine::LogTime;
 
 use crate::protocol::reply::Reply;
 use crate::state::command::{Response, Unit};

@@ -4,7 +4,7 @@
 //! versions of watched keys when it applies that command.
 
 use bytes::Bytes;
-use quorate::LogTime;
+use quorate::machine::LogTime;
 
 use crate::protocol::limits::Limits;
 use crate::protocol::reply::Reply;

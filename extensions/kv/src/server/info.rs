@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Index, Node, ReadLevel};
+use quorate::machine::Index;
+use quorate::{Node, ReadLevel};
 use tokio::time::timeout;
 
 use crate::protocol::admin;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use hmac::{Hmac, KeyInit, Mac};
-use quorate::Permission;
+use quorate::client::Permission;
 use sha2::Sha256;
 
 /// The command-line options for passwords.

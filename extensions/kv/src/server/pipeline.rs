@@ -19,7 +19,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use quorate::{Error, Index, Node};
+use quorate::machine::Index;
+use quorate::{Error, Node};
 
 use crate::clock::wall_time;
 use crate::protocol::admin;

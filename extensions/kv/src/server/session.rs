@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::Permission;
+use quorate::client::Permission;
 
 use crate::protocol::help;
 use crate::protocol::limits::Limits;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use imbl::OrdSet;
-use quorate::LogTime;
+use quorate::machine::LogTime;
 
 /// The keys that have a TTL, ordered by expiry time. A clone shares the tree, so cloning is cheap.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdSet;
-use quorate::LogTime;
+use quorate::machine::LogTime;
 
 /// Number of low hash bits that a client's cursor omits. Keys whose hashes differ only in these bits are always on the same page.
 const ROUNDED_BITS: u32 = 11;

@@ -9,7 +9,7 @@
 use std::io::{self, BufRead, Read, Write};
 
 use bytes::Bytes;
-use quorate::{Failure, LogTime, Snapshot};
+use quorate::machine::{Failure, LogTime, Snapshot};
 
 use super::keyspace::{Pair, Value};
 use super::store::Store;

@@ -10,7 +10,8 @@
 //! fails with `Undecided`. The server then proposes the query, which advances log time, and the response is valid on every node.
 
 use bytes::Bytes;
-use quorate::{ApplyContext, Failure, LogTime, StateMachine};
+use quorate::machine::{Failure, LogTime};
+use quorate::{ApplyContext, StateMachine};
 
 use super::command::{Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit};
 use super::expiry::Expiries;

@@ -1,7 +1,8 @@
 //! Tests of the store: responses, expiry and snapshots.
 
 use bytes::Bytes;
-use quorate::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
+use quorate::machine::{Index, LogTime, Snapshot};
+use quorate::{ApplyContext, StateMachine};
 
 use crate::protocol::limits::Limits;
 use crate::protocol::request::Request;

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use quorate::{AdminClient, Secret};
+use quorate::admin::AdminClient;
+use quorate::client::Secret;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, kv, output_of, wait_for};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use tempfile::TempDir;
 
 use crate::processes::{first_line_of, kv};

@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
-use quorate::{AdminClient, Secret};
+use quorate::admin::AdminClient;
+use quorate::client::Secret;
 use redis::RedisResult;
 
 use crate::console::wait_for_log_line;

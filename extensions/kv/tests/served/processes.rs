@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::{DefaultEngine, Engine};
+use quorate::engine::{DefaultEngine, Engine};
 use redis::{Client, Connection, RedisResult};
 use tempfile::TempDir;
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use bytes::{Bytes, BytesMut};
 use hmac::{Hmac, KeyInit, Mac};
-use quorate::{LogTime, Payload};
+use quorate::machine::{LogTime, Payload};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 

@@ -141,7 +141,8 @@ mod tests {
 
     use coordination::{Command, Put, Store, Transaction};
     use futures::task::noop_waker_ref;
-    use quorate::{ApplyContext, Index, LogTime, StateMachine};
+    use quorate::machine::{Index, LogTime};
+    use quorate::{ApplyContext, StateMachine};
     use tokio::sync::Semaphore;
 
     use super::*;

@@ -3,10 +3,11 @@
 use std::io::Cursor;
 
 use consensus_api::ClusterName;
-use quorate::{
-    FileLog, LocalNetwork, MemoryLog, NewCluster, Node, NodeId, Raft, Snapshot, StateMachine, restore_backup,
-    write_backup,
-};
+use quorate::admin::NewCluster;
+use quorate::backup::{restore_backup, write_backup};
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::machine::Snapshot;
+use quorate::{FileLog, Node, NodeId, Raft, StateMachine};
 use tempfile::TempDir;
 
 use super::*;

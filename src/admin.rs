@@ -1,0 +1,9 @@
+//! Operating a cluster: membership changes, a change of engine, and recovery from a lost quorum.
+
+#[cfg(feature = "client")]
+#[doc(inline)]
+pub use client::{AdminClient, GroupStatus};
+#[doc(inline)]
+pub use consensus_api::{Membership, MembershipError};
+#[doc(inline)]
+pub use node::{AdminRequest, NewCluster, UnsafeRecovery, change_engine};

@@ -1,0 +1,7 @@
+//! Backups: their description, and how a new cluster is bootstrapped from a backup. [`Node::backup`](crate::runtime::Node::backup) takes a backup.
+
+#[cfg(feature = "client")]
+#[doc(inline)]
+pub use client::{BackupUpload, RestoreListener};
+#[doc(inline)]
+pub use node::{BackupError, BackupInfo, restore_backup, write_backup};

@@ -1,0 +1,11 @@
+//! A running node: its handle, the types in its [`Status`](crate::Status), and the type states of its [`Builder`](crate::Builder).
+//!
+//! [`Node`] has all methods. The alias [`quorate::Node`](crate::Node) sets its second type parameter.
+
+#[doc(inline)]
+pub use consensus_api::{ClusterId, ClusterName, Role, StoreId};
+#[doc(inline)]
+pub use node::{
+    Choice as EngineChoice, ClusterVersion, NoStorage, NoTransport, Node, Removal, SessionAnswer,
+    StoreRefusal, Upgrade,
+};
