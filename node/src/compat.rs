@@ -1,4 +1,4 @@
-//! Released names that have a replacement.
+//! Deprecated names of earlier releases.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 

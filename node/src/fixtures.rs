@@ -1,4 +1,4 @@
-//! What the unit tests of several modules set up.
+//! Fixtures for the unit tests of several modules.
 
 use consensus_api::{
     ApplyContext, ClusterName, EngineName, Generation, Identity, Incarnation, Index, Membership, NodeId,
@@ -19,13 +19,13 @@ impl StateMachine for Idle {
     snapshot_with_serde!();
 }
 
-/// The identity of node 1.
+/// Returns the identity of node 1.
 pub(crate) fn identity() -> Identity {
     let (cluster, engine) = (ClusterName::new("x").expect("a valid name"), EngineName("x"));
     Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
 }
 
-/// The status of node 1 before it has a leader.
+/// Returns the status of node 1 before it has a leader.
 pub(crate) fn follower() -> Status {
     Status {
         node: NodeId(1),

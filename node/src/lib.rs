@@ -1,6 +1,6 @@
-//! Runs a quorate engine. Everything that is the same for all engines is written here, once.
+//! Runs a quorate consensus engine on tokio. This crate holds the code that is the same for all engines.
 //!
-//! A node is two synchronous actors under a thin asynchronous shell:
+//! A node is 2 synchronous parts, [`Replica`] and [`Applier`], inside a thin asynchronous driver:
 //!
 //! ```text
 //!             Node (handle)                     the path of a write
@@ -18,31 +18,31 @@
 //!            └───────────┘
 //! ```
 //!
-//! * [`Replica`]: the engine, the recent log, and the requests that wait. No clock, no I/O: a simulator runs it as well.
-//! * [`Applier`]: the state machine, its position, and the sessions of clients. Runs on a thread, so a slow one delays no heartbeat; or on
-//!   the driver's task, if an option says so, or if the state machine never blocks and has proven quick.
-//! * `Driver`: one task that takes in events, lets the replica advance, and carries out its outputs.
-//! * [`Node`]: the handle users hold; [`Builder`] makes one.
-//! * [`Host`]: many groups in one process, each a [`Node`].
-//! * Parts to assemble a node from within one process: [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`], [`SystemClock`].
+//! * [`Node`] is the handle that a service holds. A [`Builder`] starts a node.
+//! * [`Host`] runs many groups in one process. Each group is a [`Node`].
+//! * [`Replica`] owns the engine, the entry cache and the pending requests. It has no clock and no I/O, so the simulator runs it too.
+//! * [`Applier`] owns the state machine and the client sessions. A state machine that may block runs on a thread, so that it delays no
+//!   heartbeat. A nonblocking state machine runs on the driver's task from its first command. See [`NodeConfig::apply_on`].
+//! * The driver is 1 task per node. It collects events, advances the replica, and executes the replica's outputs.
+//! * [`MemoryLog`], [`SharedMemoryLog`], [`LocalNetwork`] and [`SystemClock`] are the parts for a cluster inside one process.
 //!
-//! # What holds
+//! # Guarantees
 //!
-//! * **The log never waits.** It gets the next writes before it is done with the last, and one sync serves all that it has by then. Behind
-//!   a few of them, further writes are merged into one.
-//! * **Durable before sent.** A message that asserts durability is held until its write is durable, and dropped if what it asserts was
-//!   replaced meanwhile. A leader's replication does not wait for its own disk.
-//! * **Applied after durable.** An entry is applied once it is committed and durable on this very node; unless
-//!   [`NodeConfig::apply_ahead_bytes_max`] lets the state machine run ahead of a slow disk. No snapshot ever does.
-//! * **Every request is answered.** A proposal that certainly did not take effect is retried, in its old order, until its deadline. One
-//!   whose fate is unknown never is, and ends as [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
-//! * **Once in a session.** A command in a client's session is carried out once, and every retry gets the same bytes as its answer. The
-//!   answers are replicated, part of snapshots, and forgotten by log time alone.
-//! * **First in, first out.** Proposals of one node take effect in the order in which they were handed over.
-//! * **A disk for each member.** A cluster is bootstrapped once all initial members know each other's disks. A member's message counts only
-//!   if it comes from the disk that the membership records for it.
+//! * **Pipelined log writes.** The log receives the next writes while it syncs the previous write, and 1 sync covers all of them. Once a
+//!   few writes are in flight, further writes are merged.
+//! * **Durable before sent.** A message that asserts durability is held until its write is durable. It is dropped if the asserted state was
+//!   overwritten meanwhile. A leader replicates entries without waiting for its own disk.
+//! * **Durable before applied.** An entry is applied once it is committed and durable on this node. [`NodeConfig::apply_ahead_bytes_max`]
+//!   lets the state machine run ahead of a slow disk, but a snapshot never does.
+//! * **Every request completes.** A proposal that certainly did not take effect is retried, in its original order, until its deadline. A
+//!   proposal that may have taken effect is never retried, and fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
+//! * **Exactly once in a session.** A command in a client session is applied once, and every retry gets the same response bytes. The cached
+//!   responses are replicated, are part of snapshots, and expire by log time only.
+//! * **First in, first out.** The proposals of a node take effect in the order in which they were made.
+//! * **One store per member.** A cluster is bootstrapped once all initial members know each other's store IDs. A member's message is
+//!   accepted only from the store (disk) that the membership records for the member.
 //! * **One cluster.** A node exchanges data only with nodes that have the same cluster ID, and all replicas start from the same state.
-//! * **Bounded.** Requests, entries in memory and entries being applied each have a budget in bytes; see [`NodeConfig`].
+//! * **Bounded memory.** Requests, cached entries and entries being applied each have a budget in bytes. See [`NodeConfig`].
 
 mod backup;
 mod compat;

@@ -1,4 +1,4 @@
-//! [`LocalNetwork`]: frames between nodes of one process.
+//! [`LocalNetwork`]: a transport between nodes in one process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -9,24 +9,24 @@ use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, Transpo
 
 use crate::lock::lock;
 
-/// A network within the process: makes one [`LocalTransport`] per node. Nodes may come, go and come back.
+/// An in-process network that creates a [`LocalTransport`] for each node. Nodes may join, stop and restart.
 #[derive(Clone, Debug, Default)]
 pub struct LocalNetwork {
     mailboxes: Arc<Mutex<BTreeMap<NodeId, Arc<Mailbox>>>>,
 }
 
-/// Bytes that wait in one lane of a node's mailbox; more are refused.
+/// Maximum bytes that are queued in a lane of a node's mailbox. Further frames are rejected.
 const LANE_BYTES_MAX: usize = 64 << 20;
-/// The largest frame.
+/// Maximum size of a frame in bytes.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 impl LocalNetwork {
-    /// A network without nodes.
+    /// Returns a network without nodes.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The transport of one node. An earlier transport of the same node is cut off.
+    /// Returns the transport for `node`. Attaching it disconnects any earlier transport of the same node.
     pub fn transport(&self, node: impl Into<NodeId>) -> LocalTransport {
         LocalTransport {
             node: node.into(),
@@ -36,40 +36,40 @@ impl LocalNetwork {
         }
     }
 
-    /// Cuts a node off from all others, also after it restarts: frames to and from it are lost, in silence, until
-    /// [`heal`](Self::heal). For tests.
+    /// Partitions a node from all other nodes, for tests. Frames to and from the node are silently dropped until [`heal`](Self::heal) is
+    /// called, even if the node restarts.
     pub fn isolate(&self, node: impl Into<NodeId>) {
         if let Some(mailbox) = lock(&self.mailboxes).get(&node.into()) {
             mailbox.is_isolated.store(true, SeqCst);
         }
     }
 
-    /// Ends every isolation.
+    /// Reconnects all isolated nodes.
     pub fn heal(&self) {
         lock(&self.mailboxes).values().for_each(|mailbox| mailbox.is_isolated.store(false, SeqCst));
     }
 }
 
-/// One node's end of a [`LocalNetwork`].
+/// The transport of one node on a [`LocalNetwork`].
 #[derive(Debug)]
 pub struct LocalTransport {
     node: NodeId,
     network: LocalNetwork,
     inbox: Arc<Mailbox>,
-    /// Those looked up before; one with a closed mailbox is looked up again.
+    /// The cached mailboxes of peers. A closed mailbox is looked up again.
     peers: BTreeMap<NodeId, Peer>,
 }
 
 #[derive(Debug)]
 struct Peer {
     mailbox: Arc<Mailbox>,
-    /// Set if it refuses this node's frames. The reason is taken out when it is reported.
+    /// Set if the peer rejects this node's frames. The inner value is the reason, until it has been reported.
     refusal: Option<Unreported>,
 }
 
 type Unreported = Option<String>;
 
-/// A sender locks only the receiver's mail, and that once for each frame.
+/// The incoming frames of a node. A sender locks only the receiver's queue, once per frame.
 #[derive(Debug, Default)]
 struct Mailbox {
     owner: OnceLock<Identity>,
@@ -81,7 +81,7 @@ struct Mailbox {
 #[derive(Debug, Default)]
 struct Mail {
     lanes: [LaneMail; 3],
-    /// Refusals that are yet to be reported.
+    /// Rejections that have not been reported yet.
     refusals: VecDeque<(NodeId, String)>,
     waker: Option<Waker>,
 }
@@ -124,7 +124,7 @@ impl Mail {
     }
 }
 
-/// Why these two nodes must not exchange frames, if so.
+/// Returns the reason why 2 nodes must not exchange frames, if any.
 fn refusal(us: &Identity, peer: &Identity) -> Option<String> {
     let (node, what, theirs, ours) = if us.cluster != peer.cluster {
         (peer.node, "cluster", peer.cluster.to_string(), us.cluster.to_string())
@@ -139,7 +139,7 @@ fn refusal(us: &Identity, peer: &Identity) -> Option<String> {
 }
 
 impl LocalTransport {
-    /// Finds the newest mailbox of that node. One that is closed refuses nothing.
+    /// Caches the newest mailbox of `node`. A closed mailbox causes no rejection.
     #[cold]
     fn look_up(&mut self, node: NodeId) {
         let found = lock(&self.network.mailboxes).get(&node).cloned();

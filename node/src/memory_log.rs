@@ -14,7 +14,7 @@ use consensus_api::{
 
 use crate::lock::lock;
 
-/// A log and its snapshots in memory. Durable at once, and gone with the process.
+/// A log and its snapshots in memory. Writes count as durable at once, and are lost when the process ends.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
     shared: Arc<Mutex<Contents>>,
@@ -27,7 +27,7 @@ pub struct MemoryLog {
 struct Contents {
     store: Option<StoreId>,
     outline: LogSummary,
-    /// In the order of their indexes. There may be holes.
+    /// The entries, sorted by index. There may be holes.
     entries: VecDeque<Entry>,
     snapshot: Option<Arc<MemorySnapshot>>,
 }
@@ -39,12 +39,12 @@ struct MemorySnapshot {
 }
 
 impl MemoryLog {
-    /// An empty log.
+    /// Returns an empty log.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty log with this id.
+    /// Returns an empty log with the ID `store`.
     pub(crate) fn of_store(store: StoreId) -> Self {
         Self {
             shared: Arc::new(Mutex::new(Contents { store: Some(store), ..Contents::default() })),
@@ -52,7 +52,7 @@ impl MemoryLog {
         }
     }
 
-    /// The same log, for another owner.
+    /// Returns a new handle to the same contents, for a restarted node.
     pub(crate) fn reopened(&self) -> Self {
         Self { shared: self.shared.clone(), ..Self::default() }
     }
@@ -124,7 +124,7 @@ impl Contents {
     }
 }
 
-/// Reads a [`MemoryLog`].
+/// The reader of a [`MemoryLog`].
 #[derive(Clone, Debug)]
 pub struct MemoryReader(Arc<Mutex<Contents>>);
 
@@ -144,6 +144,7 @@ impl LogReader for MemoryReader {
 
 struct MemorySnapshots(Arc<Mutex<Contents>>);
 
+/// A snapshot that is being written to memory.
 struct Writing {
     shared: Arc<Mutex<Contents>>,
     mark: SnapshotMark,

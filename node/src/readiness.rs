@@ -1,19 +1,20 @@
-//! [`Readiness`]: by which of its sources a task was woken.
+//! [`Readiness`]: tracks which event source has woken a task.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// The waker for one source. Only a source that has used it is polled again, because polling often costs more than what the source brings.
+/// The waker of one event source. The source is polled again only after it has used the waker, because polling an idle source is often more
+/// expensive than handling an event.
 pub(crate) struct Readiness {
     flag: Arc<WakeFlag>,
-    /// What the source gets.
+    /// The waker that the source is polled with.
     waker: Waker,
-    /// True until a poll returns `Pending`; only then has the source our waker.
+    /// True until a poll returns `Pending`. Only then has the source stored the waker.
     may_have_more: bool,
 }
 
-/// What a source's waker points to.
+/// The target of a source's waker: it sets a flag, and wakes the task.
 struct WakeFlag {
     is_set: AtomicBool,
     task: Waker,
@@ -31,7 +32,7 @@ impl Wake for WakeFlag {
 }
 
 impl Default for Readiness {
-    /// Wakes no task yet.
+    /// Returns a readiness that wakes no task yet.
     fn default() -> Self {
         Self::of(Waker::noop())
     }
@@ -43,23 +44,23 @@ impl Readiness {
         Self { waker: flag.clone().into(), flag, may_have_more: true }
     }
 
-    /// From now on it wakes this task. If that is another one than before, the source gets the new waker when it is polled next.
+    /// Makes the source wake `task`. If the task has changed, the next poll registers the new waker.
     pub(crate) fn wakes(&mut self, task: &Waker) {
         if !self.flag.task.will_wake(task) {
             *self = Self::of(task);
         }
     }
 
-    /// The source has to be polled even if it has not woken the task.
+    /// Forces the next poll, even without a wake-up.
     pub(crate) const fn expect(&mut self) {
         self.may_have_more = true;
     }
 
-    /// Polls the source, if it may have anything. After a poll without a result the source wakes the task once it has one.
+    /// Polls the source, if it may be ready. After `Pending`, the source wakes the task when it has an event.
     #[inline]
     pub(crate) fn ask<T>(&mut self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         if self.flag.is_set.load(Ordering::Relaxed) {
-            // Before the poll, because the source may wake the task again meanwhile.
+            // Clear the flag before the poll, because the source may wake the task again meanwhile.
             self.may_have_more |= self.flag.is_set.swap(false, Ordering::Acquire);
         }
         if !self.may_have_more {
@@ -102,7 +103,7 @@ mod tests {
         assert_eq!(ask(&mut readiness), (Poll::Pending, 5));
     }
 
-    /// Knows whether it was woken.
+    /// A waker that records whether it was woken.
     #[derive(Default)]
     struct WokenFlag(AtomicBool);
 
@@ -118,7 +119,7 @@ mod tests {
         for _ in 0..3 {
             let answer = readiness.ask(|cx| {
                 asked += 1;
-                // Something comes just after the source found nothing.
+                // An event arrives just after the source found nothing.
                 cx.waker().wake_by_ref();
                 Poll::<()>::Pending
             });
@@ -127,7 +128,7 @@ mod tests {
         assert_eq!(asked, 3);
     }
 
-    /// A task that another thread polls before the call that woke it has returned.
+    /// A task that another thread polls before the waking call has returned.
     struct PollsAtOnce {
         readiness: Mutex<Readiness>,
         found: AtomicBool,

@@ -8,7 +8,7 @@ use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups
 
 use crate::memory_log::MemoryLog;
 
-/// A [`MemoryLog`] for each group. They outlast a restart of their group, but not of their host.
+/// A [`MemoryLog`] for each group of a host. The logs survive a restart of their group, but not of their host.
 #[derive(Debug, Default)]
 pub struct SharedMemoryLog {
     store: StoreId,
@@ -17,7 +17,7 @@ pub struct SharedMemoryLog {
 }
 
 impl SharedMemoryLog {
-    /// No logs yet.
+    /// Returns a storage without logs.
     pub fn new() -> Self {
         Self::default()
     }

@@ -1,4 +1,4 @@
-//! [`SystemClock`]: the time of the machine.
+//! [`SystemClock`]: the operating system's monotonic clock and wall clock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,17 +10,17 @@ use tokio::time::Sleep;
 
 use self::waking::UnhashedTime;
 
-/// The machine's clocks; its timers need a tokio runtime.
+/// The operating system's clocks. Its timers need a tokio runtime.
 ///
-/// The monotonic clock continues while the machine sleeps, so that a node that wakes up knows how old its leases are. FreeBSD and NetBSD
-/// have no such clock; nor has any machine that is stopped from outside, such as a virtual one that is suspended or migrated: see
+/// The monotonic clock keeps counting while the machine sleeps, so a node that resumes knows that its leases have expired. FreeBSD and
+/// NetBSD have no such clock. Neither has a machine that is paused from outside, such as a suspended or migrated virtual machine. See
 /// [`ReadLevel::Lease`](crate::ReadLevel::Lease).
 #[derive(Clone, Copy, Debug)]
 pub struct SystemClock {
     origin: UnhashedTime,
 }
 
-/// The standard library's `Instant` is paused while Linux or macOS sleeps.
+/// A monotonic clock that counts sleep. The standard library's `Instant` does not count sleep on Linux or macOS.
 #[cfg(unix)]
 mod waking {
     use std::time::Duration;
@@ -29,17 +29,17 @@ mod waking {
 
     #[cfg(any(target_os = "linux", target_os = "android"))]
     const CLOCK: ClockId = ClockId::Boottime;
-    /// Where it can be, it counts sleep.
+    /// The monotonic clock, which counts sleep on the systems that support that.
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     const CLOCK: ClockId = ClockId::Monotonic;
 
-    /// The time since the machine was started, or since some other fixed moment.
+    /// The time since boot, or since another fixed moment.
     #[derive(Clone, Copy, Debug)]
     pub(crate) struct UnhashedTime(pub(crate) Duration);
 
     impl UnhashedTime {
         pub(crate) fn now() -> Self {
-            // It is never negative.
+            // The clock is never negative.
             Self(clock_gettime(CLOCK).try_into().unwrap_or_default())
         }
 
@@ -56,7 +56,7 @@ mod waking {
 }
 
 impl SystemClock {
-    /// A clock that starts now.
+    /// Returns a clock whose monotonic time starts at 0 now.
     pub fn new() -> Self {
         Self { origin: UnhashedTime::now() }
     }
@@ -83,14 +83,14 @@ impl Clock for SystemClock {
     }
 }
 
-/// Waits by tokio's clock, which may be paused while the machine sleeps. Then it fires late, by no more than the rest of the wait. A task
-/// that is woken earlier by anything else looks at [`Clock::now`].
+/// A timer on tokio's clock, which may stand still while the machine sleeps. The timer then fires late, by at most the remaining wait. A
+/// task that is woken earlier by another event reads [`Clock::now`].
 struct SystemTimer {
     origin: UnhashedTime,
     sleep: Option<(Time, Pin<Box<Sleep>>)>,
 }
 
-/// A timer for "never" still fires once a day; the driver finds nothing to do and sets it again.
+/// Maximum duration of a sleep. A timer without a deadline fires once a day, and the driver sets it again.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Timer for SystemTimer {
@@ -122,7 +122,7 @@ impl Timer for SystemTimer {
 mod tests {
     use super::*;
 
-    /// The uptime that Linux tells counts sleep.
+    /// Linux's uptime counts sleep.
     #[test]
     fn the_clock_advances_while_the_machine_sleeps() {
         let uptime = || {
@@ -134,7 +134,8 @@ mod tests {
         assert!(before <= now + hundredth && now <= after + hundredth, "{before:?} {now:?} {after:?}");
     }
 
-    /// On a machine that never slept any monotonic clock passes. A time namespace shows the difference, where one may be made.
+    /// On a machine that never slept, any monotonic clock passes the uptime test. So run that test in a time namespace with a boot time
+    /// offset.
     #[cfg(target_os = "linux")]
     #[test]
     fn the_clock_counts_what_passed_while_others_stood_still() {

@@ -1,4 +1,4 @@
-//! [`DriverTimer`]: the only timer of a driver.
+//! [`DriverTimer`]: the single timer of a driver or of a host's task.
 
 use std::task::Waker;
 
@@ -6,12 +6,13 @@ use consensus_api::{Time, Timer};
 
 use crate::readiness::Readiness;
 
-/// It is set anew only for an earlier time: a deadline that moves away costs nothing.
+/// A timer that is reset only for an earlier deadline, so a deadline that moves later costs nothing.
 pub(crate) struct DriverTimer {
     timer: Box<dyn Timer>,
     source: Readiness,
+    /// The earliest deadline that was requested since the timer last fired.
     set: Time,
-    /// The time that the timer was last set to.
+    /// The deadline that the underlying timer was last polled with.
     known: Time,
 }
 
@@ -20,7 +21,7 @@ impl DriverTimer {
         Self { timer, source: Readiness::default(), set: Time::MAX, known: Time::MAX }
     }
 
-    /// From now on it wakes this task.
+    /// Makes the timer wake `task`.
     pub(crate) fn wakes(&mut self, task: &Waker) {
         self.source.wakes(task);
     }
@@ -29,7 +30,7 @@ impl DriverTimer {
         self.set = self.set.min(deadline);
     }
 
-    /// Makes sure that the task wakes by `deadline`. Returns whether a time set before has come.
+    /// Ensures that the task wakes no later than `deadline`. Returns whether the timer has fired.
     pub(crate) fn poll(&mut self, deadline: Time) -> bool {
         self.set_no_later_than(deadline);
         if self.known != self.set {

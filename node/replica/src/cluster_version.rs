@@ -1,10 +1,10 @@
-//! [`ClusterVersion`]: what every member can do, as the members have agreed in the log.
+//! [`ClusterVersion`]: the version that all members support, agreed through the log.
 //!
-//! A change in what all replicas do must take effect at one index of the log, and only once every member supports it. So members tell each
-//! other which version they run. Once all run a later one than the agreed one, the lowest of them is proposed. It is in force from the next
-//! entry on, and never goes down again.
+//! A change in replicated behaviour must take effect at one log index, and only once every member supports it. So members exchange the
+//! versions that they run. Once all of them run a version above the agreed version, the lowest is proposed. The new version takes effect
+//! from the next entry on, and never decreases.
 //!
-//! A member of the first release reports nothing, so it counts as version 0, and never gets an entry or a snapshot of what follows.
+//! A member that runs release 0.1.0 reports no version. It counts as version 0, so it never gets an entry or a snapshot of a later version.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,25 +12,25 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use consensus_api::{ClusterId, Entry, EntryKind, Error, Failure, NodeId};
 
-/// What quorate itself does alike on every member. A change of that must raise it, and depend on the agreed version
-/// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
+/// The level of quorate's own replicated behaviour in this build. A change of that behaviour must raise the level, and must depend on the
+/// agreed version ([`Applier::cluster_version`](crate::Applier::cluster_version)).
 const CORE: u32 = CLUSTER_IDS;
 
-/// From this level on a cluster has an ID, and session IDs have a random part.
+/// The first level at which a cluster has an ID, and session IDs have a random part.
 const CLUSTER_IDS: u32 = 1;
 
-/// A version that members run, or have agreed on.
+/// A version that a member runs, or that all members have agreed on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct ClusterVersion {
-    /// The version of quorate itself: what its nodes do alike beside the state machine. Versions 0.1.0 and 0.1.1 have level 0.
+    /// The level of quorate's own replicated behaviour, apart from the state machine. Releases 0.1.0 and 0.1.1 have level 0.
     pub core: u32,
     /// The version of the state machine: see [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
     pub machine: u32,
 }
 
 impl ClusterVersion {
-    /// What this build runs, with a state machine of that version.
+    /// Returns the version that this build runs with version `machine` of the state machine.
     pub const fn with_machine(machine: u32) -> Self {
         Self { core: CORE, machine }
     }
@@ -38,27 +38,27 @@ impl ClusterVersion {
     /// The version of a cluster that got its ID at its bootstrap, before any agreement.
     pub(crate) const BOOTSTRAPPED: Self = Self { core: CLUSTER_IDS, machine: 0 };
 
-    /// Whether members with this version know cluster IDs.
+    /// Returns whether this version supports cluster IDs.
     pub(crate) const fn has_cluster_ids(self) -> bool {
         self.core >= CLUSTER_IDS
     }
 
-    /// Whether a member with this version can do everything that the other version requires.
+    /// Returns whether a member with this version supports everything that `other` requires.
     pub(crate) const fn covers(self, other: Self) -> bool {
         self.core >= other.core && self.machine >= other.machine
     }
 
-    /// What both can do.
+    /// Returns the minimum of each component.
     pub(crate) fn lowest(self, other: Self) -> Self {
         Self { core: self.core.min(other.core), machine: self.machine.min(other.machine) }
     }
 
-    /// What either can do.
+    /// Returns the maximum of each component.
     pub(crate) fn highest(self, other: Self) -> Self {
         Self { core: self.core.max(other.core), machine: self.machine.max(other.machine) }
     }
 
-    /// Fails if a member with this version could not continue after an agreement on `agreed`. `what` is the source of that.
+    /// Fails if a member with this version does not support `agreed`. `what` names the source of `agreed` in the error.
     pub fn check(self, agreed: Self, what: &str) -> Result<(), Failure> {
         if self.covers(agreed) {
             return Ok(());
@@ -79,20 +79,21 @@ impl ClusterVersion {
         }))
     }
 
-    /// Appends the encoding. Later versions append to it.
+    /// Appends the encoding. Later releases may append more fields.
     pub(crate) fn encode(self, out: &mut impl BufMut) {
         out.put_u32_le(self.core);
         out.put_u32_le(self.machine);
     }
 
+    /// Decodes the `u32` level and the `u32` state machine version.
     pub fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
         Ok(Self { core: from.try_get_u32_le()?, machine: from.try_get_u32_le()? })
     }
 
-    /// The body of the entry that agrees on this version: one command of an entry of sessions, in place of a session's operation. A member
-    /// of the first release gets it only if it was added or brought back later, and stops there with an error.
+    /// Returns the body of the entry that agrees on this version. The body is 1 command of a `Sessions` entry, in place of a `SessionOp`. A
+    /// member of release 0.1.0 gets that entry only if it is added or restarted after the agreement, and then stops with an error.
     ///
-    /// `id` follows the version. The ID in the first such entry becomes the ID of a cluster that has none.
+    /// `id` follows the version. A cluster without an ID adopts the ID in its first agreement entry.
     pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
         let mut command = vec![AGREEMENT];
         self.encode(&mut command);
@@ -102,12 +103,12 @@ impl ClusterVersion {
         [&(command.len() as u32).to_le_bytes()[..], &command].concat().into()
     }
 
-    /// The cluster ID in an entry that [agrees](Self::agreed_in) on a version.
+    /// Returns the cluster ID in an [agreement entry](Self::agreed_in).
     pub(crate) fn cluster_id_in(agreement: &Entry) -> Option<ClusterId> {
         agreement.body.get(13..)?.first_chunk().copied().map(ClusterId)
     }
 
-    /// The version that this entry agrees on, if it is one that does.
+    /// Returns the version that `entry` agrees on, or `None` if it is not an agreement entry.
     #[inline]
     pub(crate) fn agreed_in(entry: &Entry) -> Option<Self> {
         let agrees = entry.kind == EntryKind::Sessions && entry.body.get(4) == Some(&AGREEMENT);
@@ -115,7 +116,7 @@ impl ClusterVersion {
     }
 }
 
-/// The first byte of such a command. No operation of a session begins with it.
+/// The first byte of an agreement command. No `SessionOp` begins with this byte.
 const AGREEMENT: u8 = 4;
 
 impl fmt::Display for ClusterVersion {
@@ -124,22 +125,23 @@ impl fmt::Display for ClusterVersion {
     }
 }
 
-/// How far the members of a cluster have come with an upgrade, as one of them knows it.
+/// The progress of a rolling upgrade, as one member sees it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Upgrade {
     /// The version that all members have agreed on.
     pub agreed: ClusterVersion,
-    /// The version that this member runs. Higher than the agreed one while others are still to be upgraded.
+    /// The version that this member runs. It is higher than `agreed` until the other members are upgraded.
     pub own: ClusterVersion,
-    /// The members that run less than this one, and their versions: `None` for one that is unreachable or of the first release.
+    /// The members that run an older version than this member. The version is `None` if the member is unreachable or runs release 0.1.0.
     pub behind: Vec<(NodeId, Option<ClusterVersion>)>,
-    /// Set if the members have not agreed on more for so long, although none is known to be behind.
+    /// The request timeout, once it has passed without an agreement although no member is known to be behind.
     pub(crate) waited: Option<Duration>,
 }
 
 impl Upgrade {
-    /// Whether members can carry out a command that needs this version of the state machine. `None` while that is about to be known.
+    /// Checks whether all members can apply a command that needs version `machine` of the state machine. Returns `None` while the agreement
+    /// is pending.
     pub fn allows(&self, machine: u32) -> Option<Result<(), Error>> {
         if machine <= self.agreed.machine {
             return Some(Ok(()));
@@ -155,7 +157,7 @@ impl Upgrade {
         self.waited.map(|waited| Err(Error::NoLeader { waited, removed: None }))
     }
 
-    /// Names the members that keep others from using this version of the state machine; `None` if none is known yet.
+    /// Describes the members that block version `machine` of the state machine. Returns `None` if no such member is known yet.
     fn keeps_back(&self, machine: u32) -> Option<String> {
         let words = self.behind.iter().filter_map(|(node, version)| match version {
             Some(version) if version.machine >= machine => None,

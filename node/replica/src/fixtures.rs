@@ -1,4 +1,4 @@
-//! What the unit tests of several modules set up.
+//! Fixtures for the unit tests of several modules.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -6,7 +6,7 @@ use consensus_api::{
     ProposalId, StoreId,
 };
 
-/// The identity of node 1.
+/// Returns the identity of node 1.
 pub(crate) fn identity() -> Identity {
     let (cluster, engine) = (ClusterName::new("x").expect("a valid name"), EngineName("x"));
     Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
@@ -16,7 +16,7 @@ pub(crate) fn voters(ids: &[u64]) -> Membership {
     Membership::of_voters(ids.iter().copied().map(NodeId)).expect("distinct voters")
 }
 
-/// An entry that counts as one command, whatever its body is.
+/// Returns an entry with a command count of 1 and an arbitrary body.
 pub(crate) fn entry(index: u64, body: impl Into<Bytes>) -> Entry {
     let entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body.into());
     Entry { index: Index(index), ..entry }

@@ -1,4 +1,4 @@
-//! [`Origin`]: the ID of a cluster, and the state that the cluster began with.
+//! [`Origin`]: the ID of a cluster, and the digest of its initial state.
 //!
 //! A node stores the origin in the hard state of its log and in its snapshots. `docs/dev/store-identity.md` explains how members get it.
 
@@ -13,11 +13,12 @@ use sha2::{Digest, Sha256};
 
 use crate::origin::initial_state::InitialState;
 
-/// What distinguishes a cluster from every other cluster of the same name.
+/// The data that distinguishes a cluster from other clusters of the same name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
+    /// The random ID of the cluster.
     pub id: ClusterId,
-    /// `None` if the cluster got its ID in an upgrade.
+    /// The cluster's initial state. `None` if the cluster got its ID in an upgrade.
     pub(crate) initial: Option<InitialState>,
 }
 
@@ -26,8 +27,8 @@ pub struct Origin {
 pub type SharedOrigin = Arc<OnceLock<Origin>>;
 
 impl Origin {
-    /// The origin of a new cluster. Store IDs are random, and all initial members know the same store IDs. So all derive the same random
-    /// cluster ID, also after a restart during the bootstrap.
+    /// Derives the origin of a new cluster from the initial members' store IDs. Store IDs are random, and all initial members know them. So
+    /// all members derive the same random cluster ID, even after a restart during the bootstrap.
     pub(crate) fn of_bootstrap(identity: &Identity, members: &Membership, initial: InitialState) -> Self {
         let mut sha = Sha256::new_with_prefix(identity.cluster.as_str());
         for member in members.members() {
@@ -36,7 +37,7 @@ impl Origin {
         Self { id: ClusterId(truncated(sha)), initial: Some(initial) }
     }
 
-    /// The ID that this process proposes for a cluster that has none.
+    /// Returns the ID that this process proposes for a cluster without an ID.
     pub(crate) fn proposed_id(identity: &Identity) -> ClusterId {
         let sha = Sha256::new_with_prefix(identity.store.0.to_le_bytes());
         ClusterId(truncated(sha.chain_update(identity.incarnation.0.to_le_bytes())))
@@ -53,7 +54,7 @@ impl Origin {
     }
 }
 
-/// The first 128 bits of a digest.
+/// Returns the first 128 bits of a digest.
 pub(crate) fn truncated(sha: Sha256) -> [u8; 16] {
     let digest: [u8; 32] = sha.finalize().into();
     std::array::from_fn(|at| digest[at])

@@ -1,38 +1,40 @@
-//! [`ReadLevel`]: how much a read must have seen.
+//! [`ReadLevel`]: the consistency level of a read.
 
 use std::time::Duration;
 
 use consensus_api::Index;
 
-/// How much a read must have seen. The weaker the level, the less it waits for others.
+/// The consistency level of a read. Weaker levels wait less for other nodes.
 ///
-/// At every level, a read sees the state after some entry of the one log: never half an entry, never a state that another node would not go
-/// through. *Patterns of Distributed Systems*, "Follower Reads".
+/// At every level, a read sees the state after some committed entry. It never sees part of an entry, or a state that other replicas do not
+/// pass through. See *Patterns of Distributed Systems*, "Follower Reads".
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub enum ReadLevel {
-    /// The default: every write that was answered, on any node, before the read began. Costs one round to a quorum per batch of reads.
+    /// The read sees every write that completed, on any node, before the read began. Each batch of reads costs 1 round trip to a quorum
+    /// (read index). This is the default.
     #[default]
     Linearizable,
-    /// The same, but the leader may answer from its lease, without a round. That is as good as the bound on the drift of clocks that the
-    /// engine was given. An engine that holds no lease answers as for [`Linearizable`](Self::Linearizable).
+    /// A linearizable read that the leader may serve from its lease, without a round trip. It is correct only within the bound on clock
+    /// drift that the engine was configured with. Without a lease, the engine falls back to [`Linearizable`](Self::Linearizable).
     ///
-    /// A machine may be paused without its clocks noticing: a virtual one that is suspended, migrated or restored from a snapshot while
-    /// it runs, and FreeBSD or NetBSD when they sleep. A leader there would use a lease that has expired for the others, and answer with an
-    /// outdated state. Give the engine no lease on any member that may run on such a machine. A process that is stopped alone (`SIGSTOP`, a
-    /// debugger, a frozen container) does no harm, nor does Linux, macOS or Windows when it sleeps.
+    /// Some machines pause without their clocks advancing: a running virtual machine that is suspended, migrated or restored from a
+    /// snapshot, and FreeBSD or NetBSD in sleep. A leader on such a machine would use an expired lease and return stale data. Do not enable
+    /// leases on a member that may run there. A stopped process (`SIGSTOP`, a debugger, a frozen container) is safe. So is sleep on Linux,
+    /// macOS and Windows.
     Lease,
-    /// The write with that index, and all before it: clients read their own writes on any node, also on one that no leader reaches any
-    /// more. [`Node::propose_indexed`](crate::Node::propose_indexed) returns a write's index. Waits for that entry, and asks no other node.
+    /// The read sees the entry at this index and all earlier entries. Clients use it to read their own writes on any node, even a node that
+    /// is cut off from the leader. `Node::propose_indexed` returns the index of a write. The read waits for that entry, and sends no
+    /// message.
     AtLeast(Index),
-    /// Every write that was answered more than `max_lag` ago. While the node knows that its state is so recent, it answers at once, and
-    /// asks the leader early enough to keep it so. Otherwise it asks the leader first, as a linearizable read does. Without a leader within
-    /// the longest election timeout the read is refused.
+    /// The read sees every write that completed more than `max_lag` ago (bounded staleness). While the node knows that its state is recent
+    /// enough, it responds at once, and refreshes that knowledge from the leader in the background. Otherwise it first requests a read
+    /// index, like a linearizable read. The read fails if there is no leader within `election_timeout_max`.
     ///
-    /// The lag is measured on the node's own monotonic clock, from the moment at which it asked a leader for what its state now holds. So
-    /// no answer is older, even if clocks differ, the node is connected but far behind, or the leader was deposed unknowingly.
+    /// The node measures the lag on its own monotonic clock, from the time at which it requested the read index that its state has reached.
+    /// So the bound holds even if clocks differ, the node is connected but far behind, or the leader was deposed without noticing.
     Stale {
-        /// The oldest that the answer may be.
+        /// Maximum staleness of the result.
         max_lag: Duration,
     },
 }

@@ -1,31 +1,31 @@
-//! [`Reply`]: what the state machine and the sessions of clients answer.
+//! [`Reply`]: the response to an applied command.
 
 use bytes::Bytes;
 use consensus_api::{Error, SessionId};
 
-/// The answer to a command.
+/// The response to an applied command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply<A> {
-    /// Of the state machine.
+    /// The state machine's response to a command outside a session.
     Answer(A),
-    /// In a session.
+    /// The result of a session request.
     Session(Result<SessionAnswer, Error>),
 }
 
-/// The answer to a request in a session.
+/// The response to a session request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SessionAnswer {
     /// A session was opened.
     Opened(SessionId),
-    /// The command was carried out, now or earlier. This is the state machine's answer, encoded: the same bytes for every retry.
+    /// The command was applied, now or earlier. Holds the state machine's encoded response, which is the same for every retry.
     Answered(Bytes),
-    /// The command was carried out, once. Its answer is not available, because it cannot be encoded or was too large to be remembered.
+    /// The command was applied exactly once, but its response is unavailable: it could not be encoded, or was too large to cache.
     CarriedOut,
     /// The session is closed.
     Closed,
 }
 
-/// The command behind [`SessionOp::Open`](consensus_api::SessionOp::Open) that asks for a session ID that no other cluster gives out.
+/// The payload of a [`SessionOp::Open`](consensus_api::SessionOp::Open) that requests a session ID which is unique across clusters.
 /// Versions before 0.1.2 ignore it.
 #[doc(hidden)]
 pub const UNIQUE_SESSION: &[u8] = &[1];

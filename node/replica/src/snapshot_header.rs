@@ -1,9 +1,9 @@
-//! [`SnapshotHeader`]: what a snapshot begins with, before the sessions of clients and the state machine's part.
+//! [`SnapshotHeader`]: the first part of a snapshot. The client sessions and the state machine's data follow it.
 //!
 //! ```text
-//!  0  u64  form
+//!  0  u64  format
 //!  8  u64  log time
-//! 16  u32  length, the version that the members have agreed on, and the origin of the cluster if it has one; only in form 3
+//! 16  u32  length, then the agreed version and the cluster's origin, if any; only in format 3
 //! ```
 
 use std::io::{self, Read, Write};
@@ -14,18 +14,21 @@ use consensus_api::{Failure, LogTime};
 use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;
 
-/// The log time of a snapshot's state, and the version that the members had agreed on.
+/// The node's metadata at the start of a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotHeader {
+    /// The log time of the state.
     pub time: LogTime,
+    /// The version that the members had agreed on.
     pub version: ClusterVersion,
     pub(crate) origin: Option<Origin>,
-    /// Sessions follow. They do in every snapshot that this version writes.
+    /// Whether the sessions follow. True for every snapshot that this release writes.
     pub(crate) has_sessions: bool,
 }
 
+/// The format with an agreed version and with sessions.
 const WITH_AGREEMENT: u64 = 3;
-/// The members have agreed on nothing. Members of the first release read it.
+/// The format with sessions and without an agreed version. Release 0.1.0 can read it.
 const WITH_SESSIONS: u64 = 2;
 const WITHOUT_SESSIONS: u64 = 1;
 
@@ -49,6 +52,7 @@ impl SnapshotHeader {
         Ok(())
     }
 
+    /// Reads a header in any known format.
     pub fn read_from(from: &mut dyn Read) -> Result<Self, Failure> {
         let (mut form, mut time) = ([0; 8], [0; 8]);
         from.read_exact(&mut form)?;
@@ -63,7 +67,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Reads the agreed version and the origin. The bytes behind them are for members that run a later version, and only those write them.
+/// Reads the agreed version and the origin. Ignores the bytes that a later release may append.
 fn agreed(from: &mut dyn Read) -> Result<(ClusterVersion, Option<Origin>), Failure> {
     let mut len = [0; 4];
     from.read_exact(&mut len)?;

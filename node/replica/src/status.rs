@@ -1,4 +1,4 @@
-//! [`Status`]: the state of a node, for people and programs.
+//! [`Status`]: the state that a node reports to operators and programs.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,60 +8,61 @@ use consensus_api::{
     PeerRefusalKind, Role, StoreId,
 };
 
-/// The state of a node a moment ago. See [`Node::status`](crate::Node::status).
+/// The recent state of a node, as `Node::status` returns it. The indexes lag by at most 5 ms.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
-    /// The engine it runs.
+    /// The name of the node's engine.
     pub engine: EngineName,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// The highest generation (term or ballot) that it knows of.
+    /// The highest generation (term or ballot) that the node has seen.
     pub generation: Generation,
-    /// The leader, where known.
+    /// The leader, if the node knows it.
     pub leader: Option<NodeId>,
-    /// The last entry of its log.
+    /// The index of the last entry in the node's log.
     pub last: Index,
-    /// Everything up to here is committed.
+    /// The commit index.
     pub commit: Index,
-    /// Everything up to here is applied to its state machine.
+    /// The index of the last entry that the state machine has applied.
     pub applied: Index,
-    /// The last entry covered by its newest snapshot.
+    /// The index of the last entry in the node's newest snapshot.
     pub snapshot: Index,
-    /// The members.
+    /// The effective membership.
     pub membership: Membership,
-    /// What a leader knows of the others. Empty on a follower.
+    /// The replication progress of each peer. Empty on a follower.
     pub peers: Vec<PeerProgress>,
-    /// The transport's connection to each peer, by id. Empty if the transport does not report them.
+    /// The transport's connection to each peer, sorted by ID. Empty if the transport does not report connections.
     pub connections: Vec<PeerConnection>,
-    /// Disks that send as members for which other disks are recorded: wiped disks, or copies. Their messages are refused. This node's own
-    /// disk is among them if other members have reported that: then the node does not vote.
+    /// Stores (disks) whose messages are rejected because the membership records another store for their node. They are wiped disks or
+    /// copies. The list includes this node's own store if other members reject it. The node then does not vote.
     pub refused_stores: Vec<StoreRefusal>,
-    /// Set if this node was removed from the cluster, as far as it can know.
+    /// Set if this node has learned that it was removed from the cluster.
     pub removed: Option<Removal>,
-    /// Warnings for the operator: repairs at start, peers that were refused. The newest come last; at most 32.
+    /// Warnings for the operator, such as repairs at startup and rejected peers. The list holds at most 32, with the newest last.
     #[doc(alias("warnings", "alerts"))]
     pub notes: Vec<String>,
-    /// Why the node has stopped, if it has.
+    /// The cause of the node's stop. `None` while it runs.
     pub stopped: Option<Arc<str>>,
 }
 
-/// The cause of an orderly stop.
+/// The stop cause of a graceful shutdown.
 pub const SHUT_DOWN: &str = "it was shut down";
-/// The cause of a stop that left no time to report one.
+/// The stop cause of a node whose task was dropped before it could report a cause.
 pub const RUNTIME_GONE: &str = "its runtime is gone";
 
-/// The beginning of the note that lasts from a failed snapshot until a snapshot succeeds.
+/// Prefix of the warning about a failed snapshot. The warning stays until a snapshot succeeds.
 pub(crate) const SNAPSHOT_FAILED: &str =
     "a snapshot could not be taken, so the log keeps growing until one succeeds: ";
 
-/// How a node learned that it is no longer a member.
+/// The evidence that a node was removed from its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Removal {
-    /// The entry that removed it; or, if another node reported it, the last committed one that this other node had reached.
+    /// The index of the entry that removed the node. If another node reported the removal, it is the last committed index that the other
+    /// node had reached.
     pub at: Index,
-    /// The node that reported it. `None` if it was in this node's own log.
+    /// The node that reported the removal. `None` if this node found the removal in its own log.
     #[doc(alias = "reported by")]
     pub told_by: Option<NodeId>,
 }
@@ -80,14 +81,14 @@ impl fmt::Display for Removal {
     }
 }
 
-/// A disk that sends as a member for which another one is recorded.
+/// A store (disk) that is rejected because the membership records another store for its node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct StoreRefusal {
-    /// The member.
+    /// The node that the store sends as.
     pub node: NodeId,
-    /// The disk that is recorded for the member; zero if it is not a member.
+    /// The store that the membership records for the node. Zero if the node is not a member.
     pub known: StoreId,
-    /// The disk that sends in its name.
+    /// The rejected store.
     pub found: StoreId,
 }
 
@@ -111,13 +112,14 @@ impl fmt::Display for StoreRefusal {
 }
 
 impl Status {
-    /// Why the node's last snapshot failed; `None` once a snapshot succeeds. Meanwhile the node does not compact its log.
+    /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded. Until then the node does not compact its
+    /// log.
     pub fn snapshot_failure(&self) -> Option<&str> {
         self.notes.iter().find_map(|note| note.strip_prefix(SNAPSHOT_FAILED))
     }
 
-    /// Why this node has no leader, and the remedy: for callers that get [`Error::NoLeader`](consensus_api::Error::NoLeader) from it.
-    /// `None` while it has one, and on an engine without leaders while it reaches a majority.
+    /// Explains why this node has no leader, with the remedy. Call it after an [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns
+    /// `None` if the node has a leader or, with a leaderless engine, if it reaches a majority.
     pub fn why_no_leader(&self) -> Option<String> {
         let has_none = self.leader.is_none() || self.role == Role::Peer;
         if !has_none || self.stopped.is_some() {
@@ -137,7 +139,7 @@ impl Status {
             .connections
             .iter()
             .filter(|peer| peer.reach != ConnectionState::Open && members.is_voter(peer.peer));
-        // The other members run, and take this process for a duplicate.
+        // The other members are running, and reject this process as a duplicate of its node.
         let mut refusals = away.clone().filter_map(|peer| peer.refusal.as_ref());
         let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
         let away: Vec<String> = away.map(describe).collect();
@@ -165,7 +167,7 @@ impl Status {
     }
 }
 
-/// A peer that is unreachable.
+/// Formats an unreachable peer.
 fn describe(peer: &PeerConnection) -> String {
     let PeerConnection { peer, address, refusal, .. } = peer;
     let why = refusal.as_ref().map(|refusal| format!(" ({})", refusal.reason)).unwrap_or_default();
@@ -243,7 +245,7 @@ pub(crate) mod tests {
                 .contains("known by another disk")
         );
         assert_eq!(Status { leader: Some(NodeId(2)), ..bootstrapped.clone() }.why_no_leader(), None);
-        // Without leaders each is its own.
+        // With a leaderless engine, each node reports itself as the leader.
         let peer = |status| Status { leader: Some(NodeId(1)), role: Role::Peer, ..status };
         assert!(why(&peer(new)).contains("not bootstrapped yet"));
         assert_eq!(peer(bootstrapped).why_no_leader(), None, "two of three are a majority");

@@ -1,13 +1,13 @@
-//! The bytes of a backup.
+//! The encoding of a backup.
 //!
 //! ```text
 //! "QRMBACK\n"  version u32  length of the description u32  crc u32
 //! description  crc u32
-//! 1 MiB of the state  crc u32      repeated; the last piece is shorter
+//! 1 MiB of the state  crc u32      repeated; the last chunk is shorter
 //! ```
 //!
-//! Each crc is CRC32C over all bytes before it except the other crcs. So it also fails if a piece belongs to another backup or to another
-//! place. The description states the length of the state, and no piece its own: there a flipped bit could change it.
+//! Each crc is the CRC32C of all preceding bytes except the other crcs. So it also detects a chunk from another backup or another position.
+//! The description holds the length of the state. Chunks have no length fields, because a flipped bit could change them.
 
 use std::io;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use replica::ClusterVersion;
 
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
 const VERSION: u32 = 1;
-/// The magic, the version and the length.
+/// Size in bytes of the magic, the version and the length.
 const PREAMBLE_BYTES: usize = 16;
-/// More than any description takes: most of it is 1024 members with their addresses.
+/// Upper limit of the description in bytes. The largest part is a membership of 1024 members with addresses.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
-/// Bytes of the state between two checksums.
+/// Bytes of the state between 2 checksums.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const CRC_BYTES: usize = 4;
-/// Characters of the state machine's type that are kept: the compiler names a type as long as it likes.
+/// Maximum characters of the state machine's type name that are stored. The compiler's type names have no length limit.
 const SERVICE_CHARS_MAX: usize = 250;
 
 /// Writes a backup.
@@ -40,7 +40,7 @@ pub(crate) struct BackupWriter<W> {
 }
 
 impl<W: AsyncWrite + Unpin> BackupWriter<W> {
-    /// Writes all that comes before the state.
+    /// Writes the preamble and the description.
     pub(crate) async fn begin(to: W, info: &BackupInfo, commands: &PayloadSchema) -> io::Result<Self> {
         let described = describe(info, commands);
         let mut preamble = BytesMut::with_capacity(PREAMBLE_BYTES);
@@ -55,7 +55,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         Ok(writer)
     }
 
-    /// Writes the next bytes of the state, however many.
+    /// Writes the next bytes of the state, which may have any length.
     pub(crate) async fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (piece, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - self.since_crc));
@@ -83,25 +83,26 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         self.to.write_all(bytes).await
     }
 
+    /// Writes the running checksum.
     async fn seal(&mut self) -> io::Result<()> {
         self.since_crc = 0;
         self.to.write_all(&self.crc.to_le_bytes()).await
     }
 }
 
-/// Reads a backup. Whatever it returns has passed its checksum.
+/// Reads a backup. All data that it returns has passed its checksum.
 pub(crate) struct BackupReader<R> {
     from: Checked<R>,
-    /// Its checksum is known once the last chunk was read.
+    /// The description. Its `checksum` is set once the last chunk has been read.
     pub(crate) info: BackupInfo,
-    /// The form of the service's commands.
+    /// The schema of the service's commands.
     pub(crate) commands: PayloadSchema,
-    /// Bytes of the state that are still to come.
+    /// Bytes of the state that have not been read yet.
     left: u64,
 }
 
 impl<R: AsyncRead + Unpin> BackupReader<R> {
-    /// Reads all that comes before the state.
+    /// Reads the preamble and the description.
     pub(crate) async fn open(from: R) -> Result<Self, BackupError> {
         let mut from = Checked { from, offset: 0, crc: 0 };
         let preamble = from.read(PREAMBLE_BYTES + CRC_BYTES).await?;
@@ -115,7 +116,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
             return Err(BackupError::Version { found, supported: VERSION });
         }
         let begins = from.offset;
-        // A checksum is right, so it is not the disk that has changed these bytes.
+        // The checksum is correct, so the writer produced these bytes.
         let misstated = |to| BackupError::Damaged { from: begins, to };
         if len > DESCRIPTION_BYTES_MAX {
             return Err(misstated(begins));
@@ -126,7 +127,8 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         Ok(Self { from, info, commands, left })
     }
 
-    /// The next bytes of the state, at most [`CHUNK_BYTES`]; `None` behind the last, if the backup ends there.
+    /// Returns the next chunk of the state, of at most [`CHUNK_BYTES`]. Returns `None` after the last chunk, and fails if more bytes
+    /// follow.
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
         if self.left > 0 {
             let len = usize::try_from(self.left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
@@ -142,7 +144,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     }
 }
 
-/// Bytes with a checksum behind each piece.
+/// A reader of sections that are each followed by a checksum.
 struct Checked<R> {
     from: R,
     /// Bytes read so far.
@@ -151,13 +153,13 @@ struct Checked<R> {
 }
 
 impl<R: AsyncRead + Unpin> Checked<R> {
-    /// The next piece, which has this length.
+    /// Reads and verifies the next section, which has `len` bytes.
     async fn piece(&mut self, len: usize) -> Result<Bytes, BackupError> {
         let bytes = self.read(len + CRC_BYTES).await?;
         self.check(bytes, len)
     }
 
-    /// The next bytes: fewer only at the end.
+    /// Reads `len` bytes, or fewer at the end of the input.
     async fn read(&mut self, len: usize) -> Result<Bytes, BackupError> {
         let mut bytes = BytesMut::with_capacity(len);
         while bytes.len() < len {
@@ -171,7 +173,7 @@ impl<R: AsyncRead + Unpin> Checked<R> {
         Ok(bytes.freeze())
     }
 
-    /// A piece of this length, with its checksum behind it, which was read last.
+    /// Verifies the section of `len` bytes that was read last, and strips its checksum.
     fn check(&mut self, mut piece: Bytes, len: usize) -> Result<Bytes, BackupError> {
         if piece.len() < len + CRC_BYTES {
             return Err(BackupError::CutOff { bytes: self.offset });
@@ -186,7 +188,7 @@ impl<R: AsyncRead + Unpin> Checked<R> {
     }
 }
 
-/// The description, as `docs/log-format.md` has it.
+/// Encodes the description, as `docs/log-format.md` specifies.
 fn describe(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
     let BackupInfo { cluster, engine, service, index, log_time, taken_at, .. } = info;
     let mut out = BytesMut::new();
@@ -204,7 +206,7 @@ fn describe(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
     out.freeze()
 }
 
-/// Reads it back. Later versions may append to it. `None` if it is none.
+/// Decodes the description, or returns `None` if it is malformed. Later releases may append fields.
 fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     let from = &mut from;
     let mut number = || from.try_get_u64_le().ok();

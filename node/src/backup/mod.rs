@@ -1,7 +1,7 @@
-//! Backups: the state of one committed entry in a file of its own, from which a new cluster begins.
+//! Backups: a file with the state at a committed index, from which a new cluster can be bootstrapped.
 //!
-//! [`format`] has the bytes; `docs/log-format.md` describes them. [`Node::backup`](crate::Node::backup) writes a backup,
-//! [`restore_backup`](crate::restore_backup) begins a cluster with it.
+//! [`format`](mod@format) has the encoding, which `docs/log-format.md` specifies. [`Node::backup`](crate::Node::backup) writes a backup,
+//! and [`restore_backup`](crate::restore_backup) restores it.
 
 pub(crate) mod format;
 #[cfg(test)]
@@ -18,36 +18,36 @@ use tokio::io::AsyncRead;
 use crate::backup::format::BackupReader;
 use replica::ClusterVersion;
 
-/// What a backup holds. Shown as text, it is for an operator.
+/// The description of a backup. Its `Display` output is meant for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// The cluster that it was taken of.
+    /// The name of the source cluster.
     pub cluster: ClusterName,
-    /// The engine of that cluster. Any engine can continue with the backup.
+    /// The engine of the source cluster. A backup can be restored on any engine.
     pub engine: String,
-    /// The type of the state machine, as the compiler names it. For messages only: the type may be renamed.
+    /// The compiler's name for the state machine's type. Use it only in messages, because the type may be renamed.
     pub service: String,
-    /// The last entry whose effect it holds. Everything before is included.
+    /// The index of the last entry that the state includes.
     pub index: Index,
-    /// The log time of the state: when its last entry was proposed.
+    /// The log time of the state, which is the time at which its last entry was proposed.
     pub log_time: LogTime,
-    /// When the backup was taken, by the clock of the member that took it.
+    /// The time of the backup, by the wall clock of the member that took it.
     pub taken_at: LogTime,
-    /// The members as of `index`.
+    /// The membership as of `index`.
     pub membership: Membership,
-    /// What they had agreed on: a program that restores the backup runs this version or a later one.
+    /// The agreed cluster version. A program that restores the backup must run this version or a later version.
     pub version: ClusterVersion,
-    /// The length of the state with the sessions of clients, in bytes.
+    /// The length in bytes of the state, including the client sessions.
     pub state_bytes: u64,
-    /// CRC32C over the whole backup. Copies of one backup have the same.
+    /// The CRC32C of the whole backup. Copies of a backup have the same checksum.
     pub checksum: u32,
 }
 
 impl BackupInfo {
-    /// Reads a backup to its end, checks every byte of it, and describes it. Holds a MiB of it in memory at a time.
+    /// Reads a whole backup, verifies its checksums, and returns its description. Holds 1 MiB in memory at a time.
     ///
-    /// It does not show that the state machine can read the state; [`restore_backup`](crate::restore_backup) does.
+    /// This does not prove that the state machine can restore the state. [`restore_backup`](crate::restore_backup) checks that.
     ///
     /// ```no_run
     /// # use quorate_node::{BackupError, BackupInfo};
@@ -58,13 +58,13 @@ impl BackupInfo {
     /// ```
     ///
     /// # Errors
-    /// [`BackupError`] says what is wrong with it, and where.
+    /// [`BackupError`] with the kind and the position of the fault.
     pub async fn read(backup: impl AsyncRead + Unpin) -> Result<Self, BackupError> {
         Self::read_with(backup, |_| ()).await
     }
 
-    /// Like [`read`](Self::read). Before it reads the state it tells `described` what the backup says of itself, such as its length; the
-    /// checksum is still 0.
+    /// Reads a backup like [`read`](Self::read), and calls `described` before it reads the state. The description then has the length of
+    /// the state, but its checksum is still 0.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -94,7 +94,7 @@ impl fmt::Display for BackupInfo {
     }
 }
 
-/// A date and time as RFC 3339 writes it.
+/// Formats a time as RFC 3339 in UTC.
 struct Utc(LogTime);
 
 impl fmt::Display for Utc {
@@ -114,74 +114,74 @@ impl fmt::Display for Utc {
     }
 }
 
-/// A backup was refused, or the new cluster cannot begin with it.
+/// The reason why a backup cannot be read or restored.
 #[derive(Clone, Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The file is something else, or its first bytes are damaged.
+    /// The file is not a backup, or its first bytes are damaged.
     #[error("this is no backup, or its first bytes are damaged: it does not begin as one")]
     NotABackup,
-    /// A newer program wrote it.
+    /// The backup has a newer format.
     #[error(
         "the backup has format version {found}, and this program reads up to {supported}; use a newer one"
     )]
     Version {
-        /// Its version.
+        /// The backup's format version.
         found: u32,
-        /// The highest version understood.
+        /// The highest supported format version.
         supported: u32,
     },
-    /// Its end is missing.
+    /// The backup is truncated.
     #[error("the backup is cut off after {bytes} bytes; use a complete copy")]
     CutOff {
-        /// What there is of it.
+        /// The number of bytes that are present.
         bytes: u64,
     },
-    /// Its bytes were changed, or belong to different backups.
+    /// The backup is corrupt, or mixes parts of different backups.
     #[error("the backup is damaged between byte {from} and byte {to}; use another copy")]
     Damaged {
-        /// The first byte that may be affected.
+        /// The offset of the first byte that may be affected.
         from: u64,
-        /// The first byte behind those.
+        /// The offset after the last byte that may be affected.
         to: u64,
     },
-    /// Something follows it.
+    /// Extra bytes follow the backup.
     #[error("the backup ends at byte {end}, and something else follows; use another copy")]
     Surplus {
-        /// Its length.
+        /// The length of the backup in bytes.
         end: u64,
     },
-    /// It was taken of another cluster, or of a service with other commands.
+    /// The backup belongs to another cluster, or to a service with other commands.
     #[error("the backup is of {what} {found}, not of {expected}; {remedy}")]
     Foreign {
-        /// `cluster` or `service`.
+        /// The thing that differs: `cluster` or `service`.
         what: &'static str,
-        /// What it was taken of.
+        /// The name in the backup.
         found: String,
-        /// What it was to be of.
+        /// The expected name.
         expected: String,
         /// The remedy.
         remedy: &'static str,
     },
-    /// The state machine cannot continue with the state.
+    /// The state machine cannot restore the state.
     #[error("{expected} cannot begin with the state that {found} had: {cause}")]
     State {
-        /// The type of the state machine that the backup was taken of.
+        /// The type of the state machine that wrote the backup.
         found: String,
-        /// The type of the one that was to read it.
+        /// The type of the state machine that tried to restore it.
         expected: String,
         /// The cause.
         cause: String,
     },
-    /// The source of the backup reported an error.
+    /// Reading the backup failed.
     #[error("the backup cannot be read after {bytes} bytes: {source}")]
     Io {
-        /// What was read of it.
+        /// The number of bytes that were read.
         bytes: u64,
         /// The error.
         source: Arc<io::Error>,
     },
-    /// The new cluster cannot have these members or this name, or its log refused.
+    /// The new cluster's name or members are invalid, or its log cannot be written.
     #[error(transparent)]
     Start(#[from] StartError),
 }

@@ -1,4 +1,4 @@
-//! Tests of the bytes of a backup: whatever was changed is refused, and named.
+//! Tests of the backup encoding. Every corruption must be detected and located.
 
 use consensus_api::{NodeId, PayloadSchema, Prng};
 use futures::FutureExt;
@@ -43,7 +43,7 @@ fn read(file: &[u8]) -> Result<BackupInfo, BackupError> {
     BackupInfo::read(file).now_or_never().expect("memory is ready")
 }
 
-/// Two chunks and a bit.
+/// A state of 2 full chunks and a partial chunk.
 const BYTES: usize = 2 * CHUNK_BYTES + 5;
 
 #[test]
@@ -114,7 +114,7 @@ fn a_piece_of_another_place_or_another_backup_is_refused() {
     }
 }
 
-/// Bytes with right checksums, of which only the program that wrote them knows what they mean.
+/// Fuzzes the description while keeping its checksums valid.
 #[test]
 fn any_description_is_read_or_refused() {
     let (file, _) = write(&info(0), &[]);

@@ -1,4 +1,4 @@
-//! Addresses that operators give for members: the transport checks them before all members get them.
+//! Validates the addresses in admin requests with the transport, before they are replicated to all members.
 
 use consensus_api::{Engine, Error, LogStorage, Membership, StateMachine, Transport, TransportError};
 
@@ -6,7 +6,7 @@ use crate::driver::Driver;
 use replica::AdminRequest;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    /// The same admin request, with the addresses in the transport's form.
+    /// Returns `admin_request` with its addresses validated and normalized by the transport.
     pub(crate) fn checked(&self, admin_request: AdminRequest) -> Result<AdminRequest, Error> {
         let checked = check(admin_request, self.replica.engine().membership(), &self.transport);
         checked.map_err(|error| Error::Refused { reason: error.to_string() })
@@ -26,7 +26,7 @@ fn check(
             AdminRequest::SetAddress { node, address: transport.check_address(&address)? }
         }
         AdminRequest::Replace { mut membership } => {
-            // Addresses that are in the log already were not given now.
+            // Addresses that are already in the log are not checked again.
             let new: Vec<_> = membership
                 .members()
                 .filter_map(|node| Some((node, membership.address(node)?.to_owned())))

@@ -16,7 +16,7 @@ const REQUESTS_MAX: usize = 256;
 /// Decides in each poll of the driver whether the requests in the channel wait for more requests.
 #[derive(Debug)]
 pub(super) struct Batcher {
-    /// Whether the last request was a write. Reads need no sync, so they do not begin a wait.
+    /// Whether the last request was a write. Reads need no sync, so they do not start a wait.
     pub(super) follows_write: bool,
     /// Whether the last write to the log completed asynchronously. A log in memory has no sync to save.
     pub(super) is_log_async: bool,

@@ -1,4 +1,4 @@
-//! How a node ends: in good order, by a failure, or by a panic of any of its parts.
+//! The driver's main loop, and the end of a node after a graceful shutdown, a failure or a panic.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -19,7 +19,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Runs the node until it stops.
     pub(crate) async fn run(mut self: Box<Self>) {
         let cause = loop {
-            // Panics are caught around a whole poll: around each message that would cost too much.
+            // Catch panics around a whole poll, because catching them for each message would be too slow.
             match AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
                 Ok(Exit::Quiesced) => self.shrink().await,
                 Ok(Exit::Stopped) => break self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
@@ -29,6 +29,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         Box::pin(self.end(cause)).await;
     }
 
+    /// Fails the remaining requests, closes all parts, and then notifies the callers of `shutdown`.
     async fn end(mut self: Box<Self>, cause: String) {
         self.tenancy.iter_mut().for_each(Tenancy::end);
         let mut waiting = self.stopping.take().unwrap_or_default().waiting;
@@ -45,7 +46,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             orders.end().await;
         }
         let worker = worker.end().await;
-        // Closing a log, or dropping a large state, may take long. Only then may the caller of `shutdown` open the folder again.
+        // Closing a log or dropping a large state may be slow. The caller of `shutdown` may reopen the directory only afterwards.
         let (closed, closing) = oneshot::channel::<()>();
         let close = move || drop((worker, log, closed));
         match &tenancy {
@@ -57,12 +58,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         for done in waiting {
             let _ = done.send(());
         }
-        // Last: callers of `shutdown` wait for this.
+        // Drop the publisher last, because callers of `shutdown` wait for the status channel to close.
         drop(publisher);
     }
 
-    /// A part of this node has panicked. The replica may be in a half-done state, but its requests can still be answered. Returns the cause
-    /// of the end, which may be an earlier one.
+    /// Stops the node after a panic. The replica may be inconsistent, but its requests can still be failed. Returns the stop cause, which
+    /// may be an earlier cause.
     fn fail(&mut self, panic: &(dyn Any + Send)) -> String {
         let cause =
             format!("a part of it panicked (storage, transport, clock or engine): {}", panic_message(panic));

@@ -1,4 +1,4 @@
-//! Carries out the replica's outputs: log, network, state machine, and answers to clients.
+//! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
 
 use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
 
@@ -8,7 +8,7 @@ use replica::Action;
 use replica::FRAME_OVERHEAD_BYTES;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    /// Carries out the replica's outputs. Returns whether the replica has learned anything meanwhile, from which more may follow.
+    /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it should advance again.
     pub(crate) fn carry_out(&mut self, now: &mut Time) -> bool {
         let written = self.replica.work().write.is_some() && self.write(now);
         let refused = !self.replica.frames().is_empty() && self.send(*now);
@@ -20,7 +20,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         written || refused || applied
     }
 
-    /// Gives the log the next batch. Returns whether that is durable already, as it is in memory.
+    /// Submits the next batch to the log. Returns whether the log reported a result at once, as a log in memory does.
     fn write(&mut self, now: &mut Time) -> bool {
         let Some((seq, batch)) = self.replica.work().write.take() else { return false };
         self.meter.write_began(seq, *now);
@@ -33,7 +33,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.inputs.poll_log(&mut self.log);
         }
         if self.inputs.durable.is_some() {
-            // The write may have taken long: what follows happens now.
+            // The write may have been slow, so read the clock again.
             *now = self.clock.now();
         }
         let has_news = self.take_durable(*now);
@@ -41,7 +41,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         has_news
     }
 
-    /// Gives the state machine its work. Returns whether anything is done already.
+    /// Passes entries and reads to the worker. Returns whether the worker has reported any result.
     #[inline]
     fn apply(&mut self, now: Time) -> bool {
         let feedback = &mut self.inputs.feedback;
@@ -63,7 +63,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         has_reports
     }
 
-    /// Answers the commands and reads that end without the state machine.
+    /// Sends the errors of failed proposals and reads to their clients.
     #[cold]
     pub(crate) fn answer_failed(&mut self) {
         let out = self.replica.rare_outputs();
@@ -77,13 +77,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
     }
 
-    /// Does the rare things: answers operators, tells the transport about the members, and starts to read from the log or to read and write
-    /// pieces of snapshots.
+    /// Executes the infrequent [`Action`]s: admin responses, transport updates, log reads and snapshot I/O.
     #[cold]
     pub(crate) fn act(&mut self, now: Time) {
         for action in std::mem::take(&mut self.replica.rare_outputs().actions) {
             match action {
-                // The caller may be gone: the outcome is the same.
+                // The caller may have stopped waiting.
                 Action::AnswerAdmin(ticket, result) => {
                     let _ = self.admin_requests.remove(&ticket).map(|answer| answer.send(result));
                 }
@@ -106,7 +105,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
     }
 
-    /// Gives an order to the task that reads and writes snapshots, which begins with the first.
+    /// Sends a request to the snapshot I/O task, and spawns that task if needed.
     fn order(&mut self, now: Time, order: ChunkOrder) {
         let orders = self.chunk_orders.get_or_insert_with(|| {
             let bytes_max = self.transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
@@ -117,13 +116,13 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         orders.send(now, order);
     }
 
-    /// Sends frames. Returns whether the transport refused any, from which the replica may have drawn conclusions.
+    /// Sends the pending frames. Returns whether the transport rejected any frame, which is new input for the replica.
     fn send(&mut self, now: Time) -> bool {
         let mut frames = std::mem::take(self.replica.frames());
         let (mut blocked, mut refused) = (None, false);
         for frame in frames.drain(..) {
             let (lane, bytes) = (frame.lane, frame.frame.len());
-            // After a forwarded proposal that has to be retried no other is sent, so that they keep their order.
+            // Once a forwarded proposal needs a retry, send no later proposal, so that they keep their order.
             let sent = match blocked.filter(|_| frame.forwards.is_some()) {
                 Some(error) => Err(error),
                 None => self.transport.send(frame.to, frame.lane, frame.frame),

@@ -1,4 +1,4 @@
-//! [`Inputs`]: what has happened since the last round, collected from all sources.
+//! [`Inputs`]: polls all event sources of a driver, and buffers their events for the next round.
 
 use std::mem;
 use std::sync::Arc;
@@ -22,20 +22,21 @@ use crate::worker::Feedback;
 use replica::Load;
 use replica::RUNTIME_GONE;
 
-/// Entries being read from the log, and their purpose.
+/// A log read in flight. It resolves to its request and its result.
 pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageError>)>;
 
-/// The sources of events, and the events that have come.
+/// The event sources of a driver, and the events collected from them.
 pub(crate) struct Inputs<S: StateMachine> {
     intake: Intake<S>,
     pub(crate) issuer: Issuer,
     from_worker: UnboundedReceiver<Feedback>,
-    /// Both are made when they are first needed.
+    /// The reports of the snapshot I/O task. Created on first use.
     from_chunks: Option<UnboundedReceiver<ChunkReport>>,
+    /// The log reads in flight. Created on first use.
     loading: Option<FuturesUnordered<Loading>>,
     readiness: Sources,
     pub(crate) requests: Vec<Request<S>>,
-    /// Every handle is gone, so no more requests can come.
+    /// Whether all handles are dropped, so that no more requests can arrive.
     pub(crate) abandoned: bool,
     pub(crate) arrivals: Vec<TransportEvent>,
     pub(crate) feedback: Vec<Feedback>,
@@ -44,7 +45,7 @@ pub(crate) struct Inputs<S: StateMachine> {
     pub(crate) durable: Option<Result<WriteSeq, StorageError>>,
 }
 
-/// The node's end of what its handles send. When it is dropped, the requests in it are refused.
+/// The receiving end of the request channel. Dropping it fails the queued requests.
 pub(crate) struct Intake<S: StateMachine> {
     from_handles: mpsc::UnboundedReceiver<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
@@ -58,7 +59,7 @@ impl<S: StateMachine> Intake<S> {
         Self { from_handles, budget }
     }
 
-    /// Takes no more requests. Returns those that have come.
+    /// Closes the channel and the budget. Returns the requests that were queued.
     fn close(&mut self) -> Vec<Request<S>> {
         let mut late: Vec<_> = self.budget.close().collect();
         self.from_handles.close();
@@ -70,7 +71,7 @@ impl<S: StateMachine> Intake<S> {
     }
 }
 
-/// One for each source.
+/// The readiness flag of each event source.
 #[derive(Default)]
 struct Sources {
     handles: Readiness,
@@ -81,7 +82,7 @@ struct Sources {
     log: Readiness,
 }
 
-/// The most events of one kind that are taken in per round.
+/// Maximum number of events per source and round.
 const INPUTS_MAX: usize = 1024;
 
 impl<S: StateMachine> Inputs<S> {
@@ -124,26 +125,26 @@ impl<S: StateMachine> Inputs<S> {
         self.readiness.loading.expect();
     }
 
-    /// The task that reads and writes snapshots has begun.
+    /// Sets the report channel of a newly spawned snapshot I/O task.
     pub(crate) fn hear_chunks(&mut self, reports: UnboundedReceiver<ChunkReport>) {
         self.from_chunks = Some(reports);
         self.readiness.chunks.expect();
     }
 
-    /// The log was just given something, or waits for room: it is polled even if it has not woken the task.
+    /// Forces a poll of the log even without a wake-up. Call it after a submission, and while the log waits for free space.
     pub(crate) const fn expect_log(&mut self) {
         self.readiness.log.expect();
     }
 
-    /// Polls the log, if it may have news.
+    /// Polls the log, if it may be ready.
     pub(crate) fn poll_log(&mut self, log: &mut impl LogStorage) {
         if let Poll::Ready(durable) = self.readiness.log.ask(|cx| log.poll_durable(cx)) {
             self.durable = Some(durable);
         }
     }
 
-    /// Collects new events, and returns whether there are any. `log` is passed only if it may have news: while nothing is being written it
-    /// has none, and need not wake the task. `transport` is passed only if frames are wanted.
+    /// Collects new events, and returns whether there are any. Pass `log` only while it writes or waits for free space. Pass `transport`
+    /// only if the replica can accept frames.
     pub(crate) fn poll(
         &mut self,
         takes_requests: bool,
@@ -179,7 +180,7 @@ impl<S: StateMachine> Inputs<S> {
             && self.abandoned == was_abandoned)
     }
 
-    /// Whether entries were read from the log, or a snapshot has made progress. Rare.
+    /// Returns whether a log read or snapshot I/O has completed, which is rare.
     pub(crate) const fn has_fetched(&self) -> bool {
         !(self.loaded.is_empty() && self.chunk_reports.is_empty())
     }
@@ -196,12 +197,12 @@ impl<S: StateMachine> Inputs<S> {
         self.abandoned = came == Poll::Ready(0);
     }
 
-    /// How many requests are still in the channel.
+    /// Returns the number of requests in the channel.
     pub(crate) fn requests_queued(&self) -> usize {
         self.intake.from_handles.len()
     }
 
-    /// Takes no more requests. Returns those that have come.
+    /// Closes the request channel. Returns the requests that the replica has not received.
     pub(crate) fn close(&mut self) -> Vec<Request<S>> {
         let mut late = mem::take(&mut self.requests);
         late.iter().for_each(|request| self.intake.budget.release(request.bytes()));
@@ -211,7 +212,7 @@ impl<S: StateMachine> Inputs<S> {
 }
 
 impl<S: StateMachine> Drop for Intake<S> {
-    /// A node whose runtime is gone ends before it could answer its requests.
+    /// Fails the queued requests of a node whose runtime was dropped.
     fn drop(&mut self) {
         for request in self.close() {
             request.refuse(Error::Stopped { cause: RUNTIME_GONE.into() });
@@ -219,8 +220,9 @@ impl<S: StateMachine> Drop for Intake<S> {
     }
 }
 
+/// Moves up to [`INPUTS_MAX`] ready items from a stream to `items`.
 fn poll_many<M>(from: &mut (impl Stream<Item = M> + Unpin), source: &mut Readiness, came: &mut Vec<M>) {
-    // A sender that is gone is noticed by other means, sooner or later; and `load` makes sure that the next one is polled.
+    // A closed channel is detected elsewhere. An empty `FuturesUnordered` also yields `None`, and `load` forces the next poll.
     let mut next = |cx: &mut Context<'_>| match from.poll_next_unpin(cx) {
         Poll::Ready(Some(item)) => Poll::Ready(item),
         Poll::Ready(None) | Poll::Pending => Poll::Pending,

@@ -1,8 +1,8 @@
-//! [`Driver`]: the thin asynchronous shell around a replica. One task per node.
+//! [`Driver`]: the tokio task that runs a replica. Each node has 1 driver.
 //!
-//! *Patterns of Distributed Systems*, "Singular Update Queue": everything that changes a node goes through this one task. Each round takes
-//! in all events, lets the replica advance, and carries out its outputs. Their immediate consequences (a write that is durable already, an
-//! entry that is applied) belong to the same round. There is no timer on the hot path: what queued during one round is handled in the next.
+//! All changes to a node go through this task (*Patterns of Distributed Systems*, "Singular Update Queue"). Each *round* collects events,
+//! advances the replica, and executes its outputs. Results that are available at once, such as a write to a log in memory, are handled in
+//! the same round. The hot path has no timer: events that arrive during a round are batched into the next round.
 
 mod addresses;
 mod batcher;
@@ -41,7 +41,7 @@ use crate::worker::Feedback;
 use crate::worker::port::WorkerPort;
 use replica::Replica;
 
-/// A running node.
+/// The state of a running node's task.
 pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
     pub(crate) log: L,
@@ -53,23 +53,23 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) chunk_orders: Option<Box<ChunkOrders>>,
     pub(crate) publisher: StatusPublisher,
     pub(crate) meter: Meter,
-    /// Where the outcomes of admin requests go, by ticket.
+    /// The response channels of pending admin requests, by ticket.
     pub(crate) admin_requests: BTreeMap<u64, oneshot::Sender<Result<(), Error>>>,
-    /// Where the results of requested snapshots go, by ticket.
+    /// The response channels of pending snapshot requests, by ticket.
     pub(crate) snapshots: BTreeMap<u64, oneshot::Sender<Result<Index, Error>>>,
-    /// The last ticket given out.
+    /// The last ticket that was assigned.
     pub(crate) ticket: u64,
     pub(crate) stopping: Option<Stopping>,
     batcher: Batcher,
-    /// What the wall clock showed, and until when that will do.
+    /// The cached wall-clock reading, and its expiry on the monotonic clock.
     wall: (LogTime, Time),
-    /// The task that its sources wake.
+    /// The waker that the event sources are registered with.
     task: Waker,
     /// Set for a group of a host.
     pub(crate) tenancy: Option<Tenancy>,
 }
 
-/// What a driver is made of, besides its worker.
+/// The parts of a [`Driver`], except for its worker.
 pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
     pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
     pub(crate) log: L,
@@ -81,7 +81,7 @@ pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
     pub(crate) tenancy: Option<Tenancy>,
 }
 
-/// Why a driver is not polled any further.
+/// The reason why [`Driver::poll`] completes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Exit {
     Stopped,
@@ -89,18 +89,18 @@ enum Exit {
     Quiesced,
 }
 
-/// An orderly stop under way.
+/// A graceful shutdown in progress.
 #[derive(Default)]
 pub(crate) struct Stopping {
     deadline: Time,
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-/// Rounds in one go before other tasks get their turn.
+/// Maximum number of rounds per poll, before the driver yields to other tasks.
 const ROUNDS_MAX: usize = 16;
-/// How often the replica advances before the sources are polled again.
+/// Maximum number of times that the replica advances per round.
 const ADVANCES_MAX: usize = 4;
-/// Log time counts milliseconds, so the wall clock is not read more often than this.
+/// Minimum interval between wall-clock readings. Log time has a resolution of 1 ms.
 const WALL_READ_EVERY: Duration = Duration::from_micros(250);
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
@@ -132,6 +132,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
     }
 
+    /// Runs rounds until no work is left, or until [`ROUNDS_MAX`] is reached.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
         self.register(cx.waker());
         let takes_requests = self.takes_requests(cx);
@@ -141,14 +142,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             if !has_work {
                 return self.idle(cx);
             }
-            // Read after all events were collected. An earlier time could make an expired lease look valid, if the process was paused.
+            // Read the clocks after collecting events. If the process was paused, an earlier time could make an expired lease look valid.
             let (mut now, wall) = self.read_clocks();
             self.step(now, wall);
             has_work = self.execute(&mut now, wall);
             if self.publish(&mut now).is_break() {
                 return Poll::Ready(Exit::Stopped);
             }
-            // After publishing, because a status that is not yet published has a deadline.
+            // Set the timer after publishing, because an unpublished status has a deadline.
             has_work |= self.set_timer();
         }
         self.yield_once(cx);
@@ -238,18 +239,19 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         (now, self.wall.0)
     }
 
-    /// Yields once. Clients just answered often propose again at once, and that append carries the commit index. If none comes, the next
-    /// poll sends it alone.
+    /// Yields once. Clients that just got a response often propose again at once, and their entry carries the commit index. If no entry
+    /// follows, the next poll sends the commit index alone.
     fn yield_once(&mut self, cx: &mut Context<'_>) {
         self.replica.defer_commit_notice(false);
         if self.batcher.is_log_async {
-            // Beside a write to a disk, it costs little to let the runtime send the answers and look at its sockets first.
+            // Compared with a disk write, it is cheap to let the runtime send the responses and poll its sockets first.
             let _pending = pin!(yield_now()).poll(cx);
         } else {
             cx.waker().wake_by_ref();
         }
     }
 
+    /// Returns the current values of the gauges.
     fn reading(&self) -> Reading {
         Reading {
             standing: self.replica.standing(),
@@ -259,7 +261,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
     }
 
-    /// Gives the replica the events that have come.
+    /// Passes the collected requests, frames and I/O results to the replica.
     fn take_in(&mut self, now: Time, wall: LogTime) {
         if self.inputs.abandoned || !self.inputs.requests.is_empty() {
             self.take_requests(now);
@@ -289,7 +291,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         self.replica.set_room(self.log.room());
     }
 
-    /// Takes in what the state machine has done.
+    /// Passes the worker's feedback to the replica.
     fn take_reports(&mut self, now: Time) {
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
@@ -308,7 +310,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
     }
 
-    /// Takes in how far the log is durable. Returns whether there is news.
+    /// Passes the log's durability report or error to the replica. Returns whether there was a report.
     fn take_durable(&mut self, now: Time) -> bool {
         match self.inputs.durable.take() {
             Some(Ok(seq)) => {
@@ -324,7 +326,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
     }
 
-    /// Takes in entries that were read from the log, and the progress of snapshots.
+    /// Passes the results of log reads and snapshot I/O to the replica.
     #[cold]
     fn take_fetched(&mut self, now: Time) {
         for (load, entries) in self.inputs.loaded.drain(..) {

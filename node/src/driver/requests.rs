@@ -1,4 +1,4 @@
-//! What handles ask of a driver, the request to stop included.
+//! Handles the requests from a node's handles, including the request to shut down.
 
 use std::pin::pin;
 use std::task::Context;
@@ -12,17 +12,18 @@ use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use replica::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
-    /// Whether this turn takes the requests from their channel. Only before a sync is it worth waiting for more.
+    /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let waits = self.batcher.waits(|| self.inputs.requests_queued(), || self.clock.now());
         if waits {
-            // The next turn comes after the runtime has looked at its sockets.
+            // `yield_now` schedules the next poll after the runtime has polled its sockets.
             let _pending = pin!(yield_now()).poll(cx);
         }
         !waits
     }
 
+    /// Passes the received requests to the replica. Begins a shutdown if all handles are dropped.
     pub(super) fn take_requests(&mut self, now: Time) {
         if self.inputs.abandoned && self.stopping.is_none() {
             self.begin_to_stop(now);
@@ -57,7 +58,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                         self.admin_requests.insert(self.ticket, answer);
                         self.replica.administer(now, admin_request, self.ticket);
                     }
-                    // The caller may be gone.
+                    // The caller may have stopped waiting.
                     Err(error) => drop(answer.send(Err(error))),
                 },
                 Request::Note(note) => self.replica.note(note),
@@ -73,7 +74,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     self.replica.take_snapshot(self.ticket);
                 }
                 Request::Members(answer) => {
-                    // The caller may be gone.
+                    // The caller may have stopped waiting.
                     let _ = answer.send(self.replica.engine().membership().clone());
                 }
                 Request::Stop(done) => {
@@ -84,7 +85,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         self.inputs.requests = requests;
     }
 
-    /// Begins an orderly stop, unless one is under way. A leader hands over leadership first.
+    /// Begins a graceful shutdown, unless one is in progress. A leader transfers leadership first.
     pub(super) fn begin_to_stop(&mut self, now: Time) -> &mut Stopping {
         if self.stopping.is_none() {
             self.replica.defer_commit_notice(false);
@@ -94,6 +95,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         self.stopping.get_or_insert(Stopping { deadline, waiting: Vec::new() })
     }
 
+    /// During a graceful shutdown, stops the replica once nothing is in flight or the deadline has passed.
     pub(super) fn stop_if_quiet(&mut self, now: Time) {
         if let Some(stopping) = &self.stopping {
             self.replica.refuse_queued(SHUT_DOWN);

@@ -1,4 +1,4 @@
-//! [`Chunks`]: reads pieces of snapshots for peers, and writes those that peers send, beside the node's own work.
+//! [`SnapshotIo`]: a background task that reads snapshot chunks for peers, and writes the chunks that peers send.
 
 mod orders;
 
@@ -18,18 +18,18 @@ pub(crate) use crate::driver::snapshot_io::orders::ChunkOrders;
 use replica::panic_message;
 use replica::{Chunk, ChunkRead, ChunkWrite};
 
-/// An order for the task that reads and writes snapshots.
+/// A request to the snapshot I/O task.
 #[derive(Debug)]
 pub(crate) enum ChunkOrder {
     Read(ChunkRead),
     Write(ChunkWrite),
-    /// No more pieces go to that peer: the snapshot may be closed.
+    /// Close the snapshot that was being sent to this peer.
     Sent(NodeId),
-    /// That peer has sent nothing for long. If it sends again, the answer says where to continue.
+    /// Close the snapshot that was being received from this peer. If the peer sends again, the acknowledgement says where to resume.
     Silent(NodeId),
 }
 
-/// The result of an order.
+/// The result of a [`ChunkRequest`].
 #[derive(Debug)]
 pub(crate) enum ChunkReport {
     Read {
@@ -49,29 +49,30 @@ pub(crate) enum ChunkReport {
     Failed {
         cause: String,
     },
-    /// The storage panicked, and this task ends.
+    /// The storage panicked, and the task has ended.
     Panicked {
         message: String,
     },
 }
 
-/// The snapshots being sent and received.
+/// The open snapshots that are being sent and received.
 pub(crate) struct Chunks {
     snapshots: Arc<dyn SnapshotStorage>,
-    /// What a frame has room for, beside the fixed part of the header of every piece.
+    /// Bytes of a frame that are available for a chunk and its membership.
     frame_bytes_max: usize,
     sending: BTreeMap<NodeId, Box<dyn SnapshotReader>>,
-    /// By sender, because two that send at once must not undo each other's work.
+    /// The incoming snapshots by sender. Concurrent senders must not overwrite each other's chunks.
     receiving: BTreeMap<NodeId, Receiving>,
 }
 
+/// A snapshot that is being received.
 struct Receiving {
     delivery: IncomingSnapshot,
     writer: Box<dyn SnapshotWriter>,
 }
 
 impl Chunks {
-    /// Starts a task that takes orders and sends reports. It ends with its owner.
+    /// Spawns the task, and returns its handle and its reports. The task ends when the handle is dropped.
     pub(crate) fn spawn(
         snapshots: Arc<dyn SnapshotStorage>,
         frame_bytes_max: usize,
@@ -84,7 +85,7 @@ impl Chunks {
         let work = async move {
             while let Some(order) = orders.next().await {
                 let told = chunks.carry_out(order).await;
-                // A node that is gone needs no reports.
+                // The node may have stopped meanwhile.
                 told.into_iter().for_each(|told| drop(reporter.unbounded_send(told)));
             }
         };
@@ -131,7 +132,7 @@ impl Chunks {
         }
         let total = reader.len();
         let mark = reader.mark().clone();
-        // The header of every piece holds the members.
+        // The header of every chunk contains the membership.
         let members = mark.membership.encode().len();
         let room = self.frame_bytes_max.saturating_sub(members).min(SNAPSHOT_CHUNK_BYTES_MAX);
         if room == 0 {
@@ -152,7 +153,7 @@ impl Chunks {
         let known = self.receiving.remove(&from).filter(|receiving| receiving.delivery == delivery);
         let mut receiving = match known {
             Some(receiving) => receiving,
-            // Some of it may have come before this node was restarted.
+            // Part of the snapshot may have arrived before this node restarted.
             None => Receiving { writer: self.snapshots.receive(&delivery).await?, delivery },
         };
         if receiving.writer.len() == offset && bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX {
@@ -179,7 +180,7 @@ mod tests {
     use crate::memory_log::MemoryLog;
     use crate::worker::block_on::block_on;
 
-    /// The header of a piece, without the members: kind, total, offset, index and generation.
+    /// Size in bytes of a chunk's header without the membership: kind, total, offset, index and generation.
     const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 16;
 
     #[test]

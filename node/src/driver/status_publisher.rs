@@ -1,4 +1,4 @@
-//! [`StatusPublisher`]: shows a node's status to its handles, and logs the changes that matter to operators.
+//! [`StatusPublisher`]: publishes a node's status to its handles, and logs changes of role and leader.
 
 use std::time::Duration;
 
@@ -10,32 +10,36 @@ use replica::Replica;
 use replica::Upgrade;
 use replica::{RUNTIME_GONE, SHUT_DOWN, Status};
 
+/// Publishes a node's [`Status`] at a limited rate.
 pub(crate) struct StatusPublisher {
     channel: StatusChannel,
+    /// The key of the last published status.
     shown: Option<Published>,
+    /// The earliest time at which changed indexes are published again.
     next: Time,
+    /// Whether the status has changed since it was published.
     stale: bool,
-    /// When the parts that are not compared are read again.
+    /// The time after which the fields outside [`StatusKey`] are refreshed.
     look: Time,
     connections: u64,
 }
 
-/// The node's end of what its handles read.
+/// The sending ends of the watch channels that the handles read.
 struct StatusChannel {
     status: watch::Sender<Status>,
     upgrade: watch::Sender<Upgrade>,
 }
 
-/// The parts of a status that are compared to see whether it has changed.
+/// The parts of a status that are compared to detect a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Published {
     standing: EngineStatus,
     applied: Index,
     snapshot: Index,
     notes: u64,
-    /// Counts changes in what is known of the members' versions.
+    /// The counter of changes in the members' versions.
     upgrades: u64,
-    /// Counts what the transport has reported about its connections.
+    /// The counter of the transport's connection events.
     connections: u64,
 }
 
@@ -51,7 +55,7 @@ impl Published {
         }
     }
 
-    /// What is published at once, and logged.
+    /// Returns the fields whose changes are published at once, and logged.
     const fn role_and_leader(&self) -> (Role, Option<NodeId>) {
         (self.standing.role, self.standing.leader)
     }
@@ -61,10 +65,10 @@ impl Published {
     }
 }
 
-/// The published status lags behind the log by up to this. Changes of role, and agreements of the members, are published at once.
+/// Maximum lag of the published indexes. Changes of role, leader, generation and cluster version are published at once.
 const SHOWN_EVERY: Duration = Duration::from_millis(5);
-/// What changes without an entry, such as the progress of peers and why they are unreachable, is looked at again at the first event after
-/// so long. A leader's own heartbeats are such events; no task is woken for it.
+/// Minimum interval between refreshes of the fields that change without an entry, such as peer progress and connection errors. The refresh
+/// happens at the next event, such as a leader's heartbeat. It sets no timer.
 const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
@@ -84,12 +88,12 @@ impl StatusPublisher {
         if self.stale { self.next } else { Time::MAX }
     }
 
-    /// The transport has reported something about a connection.
+    /// Records a connection event from the transport.
     pub(crate) const fn connection_changed(&mut self) {
         self.connections += 1;
     }
 
-    /// Publishes the status if it is due. Returns whether it was.
+    /// Publishes the status if that is due. Returns whether it was due.
     pub(crate) fn publish_if_due<E: Engine, P, R>(
         &mut self,
         replica: &Replica<E, P, R>,
@@ -137,13 +141,13 @@ impl StatusPublisher {
         self.look = self.next.max(now + LOOKED_AT_EVERY);
     }
 
-    /// The node stops: publishes its last status.
+    /// Publishes the final status of a node that stops.
     pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
         self.channel.set(ended(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
     }
 
-    /// The node ends, and its replica cannot be read: adds the cause to the last status, unless the node has ended before.
+    /// Adds the stop cause to the last published status, unless it has a cause. Use it when the replica cannot be read.
     pub(crate) fn end(&self, cause: &str) {
         self.channel.end(cause);
     }
@@ -170,13 +174,13 @@ impl StatusChannel {
 }
 
 impl Drop for StatusChannel {
-    /// A task that is dropped had no time to report its end.
+    /// Publishes a stop cause for a task that was dropped before it could do so.
     fn drop(&mut self) {
         self.end(RUNTIME_GONE);
     }
 }
 
-/// A node that has stopped does not lead, and has no connections.
+/// Returns the status of a stopped node, which does not lead and has no connections.
 fn ended(status: Status, cause: &str) -> Status {
     let role = if status.role == Role::Peer { Role::Peer } else { Role::Follower };
     let role = if status.role == Role::Learner { Role::Learner } else { role };
@@ -188,7 +192,7 @@ fn ended(status: Status, cause: &str) -> Status {
 fn log_end(node: NodeId, cause: &str) {
     match cause {
         SHUT_DOWN => {}
-        // Usual for a process that ends without a shutdown.
+        // This is normal for a process that exits without a shutdown.
         RUNTIME_GONE => tracing::info!(node = node.0, "the node stops: {cause}"),
         cause => tracing::error!(node = node.0, "the node stops: {cause}"),
     }
@@ -221,9 +225,9 @@ pub(crate) fn status_of<E: Engine, P, R>(
     }
 }
 
-/// Logs the node's role and leader. The fields are what a recording of the cluster is made of: `starts` is in the first line of a process.
+/// Logs a change of role or leader. Recordings of a cluster are built from these fields. `starts` marks the first line of a process.
 fn log_standing<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, shown: Option<Published>) {
-    // When a host dies, thousands of groups change their leader. The others log that once.
+    // When a host fails, thousands of groups change their leader. The other hosts log that once, so groups log at debug level.
     macro_rules! log {
         ($($line:tt)*) => {
             if replica.is_hosted() { tracing::debug!($($line)*) } else { tracing::info!($($line)*) }

@@ -1,7 +1,7 @@
-//! Administration: changes of the members and of the leader, from any node; and snapshots of the node's own state.
+//! The admin methods of [`Node`]: membership changes, leadership transfers and snapshots on request.
 //!
-//! Each call waits until the change is done, or returns why it is not. A node that does not lead asks the leader. A request that certainly
-//! had no effect (there was no leader, or not for long enough) is retried until its deadline; any other never is.
+//! Each call waits until the change has completed or failed. A follower forwards the request to the leader. A request that certainly had no
+//! effect, for example because there was no leader, is retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
 use tokio::sync::oneshot;
@@ -12,12 +12,12 @@ use replica::AdminRequest;
 use replica::NODE_STOPPED;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// The group whose member this node is: [`GroupId::ZERO`] unless a [`Host`](crate::Host) has started it as another.
+    /// Returns this node's group. It is [`GroupId::ZERO`] unless a [`Host`](crate::Host) started the node in another group.
     pub fn group(&self) -> GroupId {
         self.shared().group
     }
 
-    /// The members, as the leader knew them after this call began. Every change that was answered before is included.
+    /// Returns the membership after a linearizable read. It includes every change that completed before this call.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
@@ -26,11 +26,11 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared().ask(Request::Members).await
     }
 
-    /// Adds a learner: a member that receives the log and has no vote. `address` is where the transport finds it, if it has to know.
+    /// Adds a learner, which receives the log but does not vote. `address` is the learner's address, if the transport needs addresses.
     ///
     /// # Errors
-    /// [`Error::Refused`] says why it is not possible, such as another change under way. [`Error::OutcomeUnknown`] when the outcome was not
-    /// known in time: look at [`members`](Self::members).
+    /// [`Error::Refused`] with the reason, such as another change in progress. [`Error::OutcomeUnknown`] after a timeout: check
+    /// [`members`](Self::members).
     pub async fn add_learner(
         &self,
         node: impl Into<NodeId>,
@@ -39,26 +39,27 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::AddLearner { node: node.into(), address: address.into() }).await
     }
 
-    /// Gives a member a vote, once it has caught up with the log. Until then the cluster continues without it.
+    /// Promotes a learner to a voter once it has caught up with the log. Until then, quorums do not include it.
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner); also [`Error::Refused`] when it does not catch up, and then nothing has changed.
+    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`] if the learner does not catch up. The membership is then
+    /// unchanged.
     pub async fn promote(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Promote { node: node.into() }).await
     }
 
-    /// Removes a member, voter or not. A removed leader transfers leadership first. The node keeps running outside the cluster: shut it
-    /// down.
+    /// Removes a voter or a learner. A removed leader transfers leadership first. The removed node keeps running, so shut it down
+    /// afterwards.
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner); also [`Error::Refused`], which names the silent voters, when no majority of those that
-    /// remain answers.
+    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`], with the unreachable voters, if no majority of the remaining
+    /// voters responds.
     pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Remove { node: node.into() }).await
     }
 
-    /// Makes these the members, in as many steps as that takes: new voters catch up first, and old and new ones hand over without a gap.
-    /// Addresses that are not given stay as they are.
+    /// Changes the membership to `membership`, in as many steps as needed. New voters catch up first, and the cluster stays available
+    /// throughout. Members without an address in `membership` keep their addresses.
     ///
     /// # Errors
     /// As for [`promote`](Self::promote).
@@ -66,23 +67,23 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::Replace { membership }).await
     }
 
-    /// Removes a member even if no majority of the remaining voters answers. [`remove`](Self::remove) refuses that, because nothing can be
-    /// decided until enough of them are back: only for operators who know that they will be.
+    /// Removes a member even if no majority of the remaining voters responds. [`remove`](Self::remove) rejects such a change, because
+    /// nothing can be committed until enough voters return. Use this only if you know that they will.
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
     pub async fn force_remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         let (node, members) = (node.into(), self.members().await?);
         if !members.contains(node) {
-            return self.remove(node).await; // it reports that
+            return self.remove(node).await; // `remove` returns the error
         }
         let others = |of: &[NodeId]| of.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
         let left = Membership::new(others(members.voters()), [], others(members.learners()));
         self.force_membership(left.map_err(refused)?).await
     }
 
-    /// As [`change_membership`](Self::change_membership), even if no majority of these voters answers: see
-    /// [`force_remove`](Self::force_remove).
+    /// Changes the membership like [`change_membership`](Self::change_membership), even if no majority of the new voters responds. See
+    /// [`force_remove`](Self::force_remove) for the risk.
     ///
     /// # Errors
     /// As for [`change_membership`](Self::change_membership).
@@ -90,7 +91,7 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::forced(membership).map_err(refused)?).await
     }
 
-    /// Changes the address at which every node finds this member.
+    /// Changes the address at which all nodes reach a member.
     ///
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
@@ -102,27 +103,28 @@ impl<S: StateMachine, D> Node<S, D> {
         self.administer(AdminRequest::SetAddress { node: node.into(), address: address.into() }).await
     }
 
-    /// Lets this node look for a member at this address, too. It needs no leader, and a wrong hint does no harm: the leader records an
-    /// address only once the member has answered there.
+    /// Gives this node another address at which to try a member. This needs no leader. A wrong address is harmless, because the leader
+    /// records an address only after the member has responded there.
     pub fn suggest_address(&self, node: impl Into<NodeId>, address: impl Into<String>) {
-        // A node that has stopped looks for no member.
+        // A stopped node needs no address.
         let _ = self.shared().send(Request::SuggestAddress(node.into(), address.into()));
     }
 
-    /// Transfers leadership to `to`, or to the member that the leader chooses. Writes wait meanwhile, for one election timeout at most.
+    /// Transfers leadership to `to`, or to a member that the leader chooses. Writes wait meanwhile, for at most 1 election timeout.
     ///
     /// # Errors
-    /// [`Error::Refused`] says why the leader stays. [`Error::OutcomeUnknown`] when the outcome was not known in time.
+    /// [`Error::Refused`] with the reason why the leader stays. [`Error::OutcomeUnknown`] after a timeout.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Transfer { to }).await
     }
 
-    /// Takes a snapshot of this node's state beside its work, whatever its [`CompactionPolicy`](crate::CompactionPolicy) says. Returns once
-    /// it is durable, with the last entry that it covers. It holds at least what this node had applied at the time of the call; if the
-    /// newest snapshot does so already, no other is taken. To include all earlier answers of any node, call [`read`](Self::read) first.
+    /// Takes a snapshot of this node's state in the background, regardless of the [`NodeConfig`](crate::NodeConfig). Returns the snapshot's
+    /// last index once it is durable. The snapshot includes at least the entries that this node had applied at the time of the call. If the
+    /// newest snapshot already does, no new snapshot is taken. To include all writes that completed on any node, call [`read`](Self::read)
+    /// first.
     ///
-    /// It needs no other node, so it works without a leader, too. It takes as long as writing the state to the disk, after any snapshot
-    /// that is being taken already. Dropping the future ends the waiting, not the snapshot.
+    /// This needs no other node, so it also works without a leader. It takes as long as writing the state to disk, after any snapshot in
+    /// progress. Dropping the future does not cancel the snapshot.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -135,8 +137,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`] says why there is none: the error of the storage or of the state machine, or that this node has applied nothing
-    /// yet. [`Error::Stopped`] when the node stopped before.
+    /// [`Error::Refused`] with the error of the storage or the state machine, or if this node has applied nothing yet. [`Error::Stopped`]
+    /// if the node stops first.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
         self.shared().ask(Request::Snapshot).await?
     }
@@ -170,7 +172,7 @@ mod tests {
     use replica::NodeConfig;
     use replica::Upgrade;
 
-    /// A part of a node panics, and the node drops its requests before it could answer why.
+    /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
         let options = NodeConfig::default();
         let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);

@@ -1,4 +1,4 @@
-//! [`Node::backup`]: the committed state, written into a file or a socket while the node works.
+//! [`Node::backup`]: writes the committed state to a file or a socket while the node keeps running.
 
 use std::any::type_name;
 use std::io;
@@ -19,12 +19,12 @@ use replica::SnapshotHeader;
 use replica::panic_message;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Writes a backup: the state as of one committed entry, with the sessions of clients. It contains every write that any member had
-    /// answered before this call. [`restore_backup`](crate::restore_backup) begins a new cluster with it, on any engine.
+    /// Writes a backup of the state at a committed index, including the client sessions. It contains every write that completed on any
+    /// member before this call. [`restore_backup`](crate::restore_backup) bootstraps a new cluster from it, on any engine.
     ///
-    /// The node takes a snapshot, as [`take_snapshot`](Self::take_snapshot) does, and copies that. So it works on meanwhile, and a slow
-    /// `to` holds up nothing and takes at most 2 MiB of memory. A backup that was not written to its end is recognised as such. A file is
-    /// still to be synced once this returns.
+    /// The node takes a snapshot, like [`take_snapshot`](Self::take_snapshot), and copies it to `to`. The node keeps serving meanwhile. A
+    /// slow `to` blocks nothing, and costs at most 2 MiB of memory. An incomplete backup is detected when it is read. If `to` is a file,
+    /// sync it after this call.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -39,22 +39,22 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// As [`read`](Self::read) and [`take_snapshot`](Self::take_snapshot); also [`Error::Refused`] with the error of `to`. Without a leader
-    /// it is [`Error::NoLeader`]: [`backup_local`](Self::backup_local) needs none.
+    /// As for [`read`](Self::read) and [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of `to`. Without a
+    /// leader the error is [`Error::NoLeader`]; [`backup_local`](Self::backup_local) needs no leader.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
         self.read(|_| ()).await?;
         self.backup_local(to).await
     }
 
-    /// As [`backup`](Self::backup), of what this node has applied, without asking the others: also while there is no leader. Later writes
-    /// that others have answered may be missing.
+    /// Writes a backup like [`backup`](Self::backup), but of the state that this node has applied. It contacts no other node, so it works
+    /// without a leader. Writes that completed on other nodes may be missing.
     ///
     /// # Errors
-    /// As [`take_snapshot`](Self::take_snapshot); also [`Error::Refused`] with the error of `to`.
+    /// As for [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of `to`.
     pub async fn backup_local(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
         let upto = self.take_snapshot().await?;
         let snapshots = self.shared().snapshots.upgrade().ok_or_else(|| self.shared().stopped())?;
-        // Once it is open, newer snapshots do not invalidate it. The storage itself is not kept, because the node may stop meanwhile.
+        // An open snapshot stays readable after newer snapshots. Do not keep the storage itself, because the node may stop meanwhile.
         let newest = read(snapshots.latest()).await;
         drop(snapshots);
         let newest = newest?.filter(|newest| newest.mark().index >= upto);
@@ -105,7 +105,7 @@ async fn piece(snapshot: &dyn SnapshotReader, offset: u64) -> Result<Bytes, Erro
     Ok(piece)
 }
 
-/// Waits for the snapshot storage, whose author's panic is an error here.
+/// Awaits an operation of the snapshot storage, and converts its errors and panics to [`Error::Refused`].
 async fn read<T>(asked: impl Future<Output = Result<T, StorageError>>) -> Result<T, Error> {
     let cause = match AssertUnwindSafe(asked).catch_unwind().await {
         Ok(Ok(done)) => return Ok(done),

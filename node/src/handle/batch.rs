@@ -1,4 +1,4 @@
-//! Batches: several commands that are proposed together, and answered together.
+//! Atomic batches: several commands that are proposed in one entry, and complete together.
 
 use std::cell::Cell;
 
@@ -9,16 +9,16 @@ use crate::handle::request::Request;
 use crate::handle::{Encoded, Node};
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Proposes several commands at once. They share one entry, so on every node they are carried out in this order with nothing between
-    /// them, or none of them is. The answers come in the same order. A node that does not lead forwards them.
+    /// Proposes several commands atomically. They share an entry, so every node applies all of them in order with no other command between
+    /// them, or none of them. The responses have the same order. A follower forwards the batch to the leader.
     ///
-    /// It also costs less than as many calls of [`propose`](Self::propose): one place in the queue, one share of the budget. Together the
-    /// commands may take the larger of [`NodeConfig::entry_bytes_max`](crate::NodeConfig::entry_bytes_max) and
-    /// [`NodeConfig::command_bytes_max`](crate::NodeConfig::command_bytes_max), 8 MiB by default; each counts 4 bytes more than its own. For
-    /// more, use several batches.
+    /// A batch is also cheaper than separate calls of [`propose`](Self::propose), because it is a single request. Its size limit is the
+    /// larger of [`NodeConfig::entry_bytes_max`](crate::NodeConfig::entry_bytes_max) and
+    /// [`NodeConfig::command_bytes_max`](crate::NodeConfig::command_bytes_max), which is 8 MiB by default. Each command counts 4 bytes more
+    /// than its length. Use several batches for more data.
     ///
-    /// As with `propose`, the batch is queued by this call, in the order of calls, and dropping the future takes it back only while it
-    /// waits for room. An empty batch returns no answers, at once.
+    /// As with `propose`, this call queues the batch, in call order. Dropping the future cancels the batch only while it waits for the
+    /// request budget. An empty batch completes at once with no responses.
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -31,7 +31,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// [`Error`] says whether the commands may have been carried out: all of them, or none.
+    /// The [`Error`] says whether the commands may have been applied. Either all of them were applied, or none.
     pub fn propose_batch<I>(
         &self,
         commands: I,
@@ -51,7 +51,7 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// The number of commands, and their encoding in an entry.
+    /// Returns the number of commands, and their encoding as the body of an entry.
     fn encode_batch(&self, commands: impl IntoIterator<Item = S::Command>) -> Result<(u32, Encoded), Error> {
         let refused = |reason: String| Error::Refused { reason };
         let (mut count, mut version, mut body) = (0, 0, BytesMut::new());
@@ -71,7 +71,7 @@ impl<S: StateMachine, D> Node<S, D> {
             (count, version) = (count + 1, version.max(S::version_needed(&command)));
         }
         let commands = trimmed(body);
-        // As with a single command: one that does not decode would stop every node that applies it.
+        // A committed command that does not decode would stop every node that applies it.
         for command in Commands::new(count, commands.clone()) {
             let decoded = command.map_err(|error| error.to_string());
             let decoded = decoded.and_then(|it| S::Command::decode(it).map_err(|error| error.to_string()));
@@ -81,7 +81,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-/// Appends a command. The size of the first one tells how much room to reserve for all that are expected.
+/// Appends a command, and returns its length. For the first command, reserves capacity for `expected` commands of the same size.
 fn push(
     body: &mut BytesMut,
     command: &impl Payload,
@@ -91,7 +91,7 @@ fn push(
     if !body.is_empty() {
         return Commands::push_payload(body, command);
     }
-    // Taken out, because the author's code may propose something itself.
+    // Take the buffer out, because the user's encoder may itself propose a batch.
     let mut first = FIRST.take();
     let pushed = Commands::push_payload(&mut first, command);
     body.reserve(first.len().saturating_mul(expected).min(bytes_max).max(first.len()));
@@ -103,17 +103,17 @@ fn push(
     pushed
 }
 
-/// The bytes as they stay in the log and in memory, without much spare capacity, which no budget counts.
+/// Freezes `body`, and copies it if it has much spare capacity. The bytes stay in the cache, and no budget counts spare capacity.
 fn trimmed(body: BytesMut) -> Bytes {
     let spare = body.capacity() - body.len();
     if spare > body.len() / 4 { Bytes::copy_from_slice(&body) } else { body.freeze() }
 }
 
-/// The buffer is not kept if a first command took more.
+/// Maximum capacity in bytes of the thread-local buffer that is kept for reuse.
 const FIRST_BYTES_MAX: usize = 32 << 10;
 
 thread_local! {
-    /// The first command of a batch is encoded here, to see how large it is.
+    /// Scratch buffer for the first command of a batch, whose size determines the batch's capacity.
     static FIRST: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// Whatever length an iterator states: it may be too low, or wrong.
+    /// An iterator's size hint may be too low, or wrong.
     #[test]
     fn a_body_is_the_same_however_many_commands_were_expected() {
         let commands = [&b"one"[..], b"", b"three"];

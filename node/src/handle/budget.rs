@@ -1,8 +1,8 @@
-//! [`Budget`]: the bytes that the requests under way on a node may take, and the requests that wait for room.
+//! [`Budget`]: limits the bytes of requests in flight on a node, and queues the requests that exceed the limit.
 //!
-//! While there is room a request takes no lock: on that, clients on other threads would wait for each other and for the node.
+//! While capacity is free, a request takes no lock. With a lock, clients on other threads would contend with each other and with the node.
 //!
-//! The bytes return with the request's [`Share`](super::share::Share).
+//! A request releases its bytes by dropping its [`Permit`](super::permit::Permit).
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -14,32 +14,34 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender,
 use crate::handle::host_budget::{HostBudget, Waiting};
 use crate::lock::lock;
 
+/// A fair semaphore of bytes. It sends each waiting request `T` to the node as soon as the request's bytes are acquired.
 pub(crate) struct Budget<T> {
     bytes_max: usize,
     taken: AtomicUsize,
     queue: Mutex<WaitQueue<T>>,
-    /// Length of `waiting`, readable without the lock. A waiter stores it, then looks for room; a releaser frees room, then loads it. With
-    /// `SeqCst` at least one sees the other, so no wake-up is lost.
+    /// Length of the wait queue, readable without the lock. A waiter stores it and then checks for capacity. A releaser frees capacity and
+    /// then loads it. With `SeqCst`, at least one of them sees the other's write, so no wake-up is lost.
     queued: AtomicUsize,
     /// The channel to the node. A waiting client has a handle, which keeps it open.
     requests: WeakUnboundedSender<T>,
-    /// The budget of the node's host, which every request takes from, too.
+    /// The budget of the node's host, which every request also acquires.
     of_host: Option<Arc<HostBudget>>,
-    /// This budget, as it queues there, and whether it does.
+    /// This budget, for the host's wait queue.
     me: Weak<Self>,
+    /// Whether this budget is in the host's wait queue.
     waits_for_host: AtomicBool,
 }
 
-/// First come, first served.
+/// The waiting requests, in FIFO order.
 struct WaitQueue<T> {
-    /// With the bytes that each will take.
+    /// Each request with its size in bytes, by arrival number.
     waiting: BTreeMap<u64, (usize, T)>,
     last_number: u64,
     is_closed: bool,
 }
 
 impl<T: Send + 'static> Budget<T> {
-    /// A budget of so many bytes, and both ends of the channel to the node.
+    /// Returns a budget of `bytes_max` bytes, and both ends of the channel to the node.
     pub(crate) fn channel(
         bytes_max: usize,
         of_host: Option<Arc<HostBudget>>,
@@ -58,12 +60,12 @@ impl<T: Send + 'static> Budget<T> {
         (budget, requests, receiver)
     }
 
-    /// No request is dropped while this is held: that runs code of its author, which may come here itself.
+    /// Locks the wait queue. Do not drop a request under the lock: that runs user code, which may use this budget.
     fn lock(&self) -> MutexGuard<'_, WaitQueue<T>> {
         lock(&self.queue)
     }
 
-    /// Takes so many bytes until they are [released](Self::release), if there is room and no request waits for it.
+    /// Acquires `bytes` until they are [released](Self::release). Fails if capacity is lacking or another request waits.
     pub(crate) fn try_take(&self, bytes: usize) -> bool {
         let is_taken = self.queued.load(SeqCst) == 0 && self.take(bytes);
         let Some(of_host) = self.of_host.as_ref().filter(|_| is_taken) else { return is_taken };
@@ -74,7 +76,8 @@ impl<T: Send + 'static> Budget<T> {
         is_taken
     }
 
-    /// Takes so many bytes for the first request that waits. If the host has not `granted` them and lacks them, this budget queues there.
+    /// Acquires `bytes` for the first waiting request. Uses the bytes that the host has `granted` first. If the host lacks capacity, joins
+    /// the host's wait queue.
     fn take_for_first(&self, bytes: usize, granted: &mut usize) -> bool {
         let Some(of_host) = &self.of_host else { return self.take(bytes) };
         if self.waits_for_host.load(SeqCst) || !self.take(bytes) {
@@ -96,7 +99,8 @@ impl<T: Send + 'static> Budget<T> {
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
-    /// Queues a request, which goes to the node once there is room, unless its token is dropped before. Returns it if the node is gone.
+    /// Queues a request, which is sent to the node once capacity is free. Dropping the token before that cancels the request. Returns the
+    /// request if the node has stopped.
     pub(crate) fn wait(self: &Arc<Self>, bytes: usize, request: T) -> Result<WaitToken<T>, T> {
         let mut queue = self.lock();
         if queue.is_closed {
@@ -110,7 +114,7 @@ impl<T: Send + 'static> Budget<T> {
         Ok(WaitToken { budget: self.clone(), number })
     }
 
-    /// Requests that took so many bytes are no longer under way.
+    /// Releases the `bytes` of completed requests.
     pub(crate) fn release(&self, bytes: usize) {
         if let Some(of_host) = &self.of_host {
             of_host.release(bytes);
@@ -125,7 +129,7 @@ impl<T: Send + 'static> Budget<T> {
         }
     }
 
-    /// Hands waiting requests to the node, as far as there is room. Returns what is left of the bytes that the host has `granted`.
+    /// Sends waiting requests to the node while capacity lasts. Returns the unused part of the bytes that the host has `granted`.
     fn serve(&self, mut queue: MutexGuard<'_, WaitQueue<T>>, mut granted: usize) -> usize {
         let mut unsent = Vec::new();
         while let Some(next) = queue.waiting.first_entry()
@@ -138,14 +142,14 @@ impl<T: Send + 'static> Budget<T> {
                 None => Some(request),
             });
         }
-        // Only after they are sent, so that no new request overtakes them.
+        // Update the count only after sending, so that no new request overtakes the requests that waited.
         self.queued.store(queue.waiting.len(), SeqCst);
         drop(queue);
         drop(unsent);
         granted
     }
 
-    /// From now on no request may wait. Returns those that did.
+    /// Closes the wait queue, and returns its requests.
     pub(crate) fn close(&self) -> impl Iterator<Item = T> + use<T> {
         let mut queue = self.lock();
         queue.is_closed = true;
@@ -161,7 +165,7 @@ impl<T: Send + 'static> Waiting for Budget<T> {
     }
 }
 
-/// Represents a request that waits for room. Dropping it before there is any takes the request back.
+/// A request's place in the wait queue. Dropping the token cancels the request if it is still waiting.
 pub(crate) struct WaitToken<T: Send + 'static> {
     budget: Arc<Budget<T>>,
     number: u64,
@@ -171,7 +175,7 @@ impl<T: Send + 'static> Drop for WaitToken<T> {
     fn drop(&mut self) {
         let mut queue = self.budget.lock();
         if let Some(taken_back) = queue.waiting.remove(&self.number) {
-            // There may be room for the requests behind it.
+            // The requests behind the cancelled request may fit now.
             self.budget.serve(queue, 0);
             drop(taken_back);
         }
@@ -213,7 +217,7 @@ mod tests {
         assert_eq!((handed_in(&mut of_large), handed_in(&mut of_small)), (vec!["large"], vec![]));
         large.release(9);
         assert_eq!(handed_in(&mut of_small), ["small"]);
-        // What is granted for a request that was given up returns.
+        // Bytes that the host grants for a cancelled request are released.
         drop(large.wait(9, "given up").unwrap());
         small.release(2);
         assert!(small.try_take(10) && handed_in(&mut of_large).is_empty());
@@ -231,7 +235,7 @@ mod tests {
         budget.release(5);
         assert_eq!(handed_in(&mut node), ["large", "small"]);
         assert!(!budget.try_take(1));
-        // They are under way, even if no client waits for their answers.
+        // The requests are in flight, even if no client waits for their responses.
         drop(tokens);
         assert!(!budget.try_take(1));
         budget.release(10);
@@ -290,7 +294,7 @@ mod tests {
         assert_eq!(budget.wait(1, "later").err(), Some("later"));
     }
 
-    /// Uses the budget again when it is dropped.
+    /// A request that uses the budget when it is dropped.
     struct Meddler(Arc<Budget<Self>>);
 
     impl Drop for Meddler {

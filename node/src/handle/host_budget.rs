@@ -1,4 +1,4 @@
-//! [`HostBudget`]: the bytes that the requests of all groups of a host may take together.
+//! [`HostBudget`]: limits the bytes of requests in flight in all groups of a host.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -6,19 +6,19 @@ use std::sync::{Mutex, Weak};
 
 use crate::lock::lock;
 
-/// A request takes from its group's [`Budget`](super::budget::Budget), and then from this one.
+/// A host-wide semaphore of bytes. A request acquires its group's [`Budget`](super::budget::Budget) first, and then this budget.
 pub(crate) struct HostBudget {
     bytes_max: usize,
     taken: AtomicUsize,
-    /// The groups whose first request waits for room here, with its bytes, in the order in which they came.
+    /// The groups whose first request waits for capacity, with that request's bytes, in FIFO order.
     waiting: Mutex<VecDeque<(usize, Weak<dyn Waiting>)>>,
-    /// The length of `waiting`: see the same in a group's budget.
+    /// Length of `waiting`, readable without the lock. It follows the same `SeqCst` protocol as `Budget::queued`.
     queued: AtomicUsize,
 }
 
-/// A group with requests that wait.
+/// A group's budget that waits for the host's budget.
 pub(crate) trait Waiting: Send + Sync {
-    /// It is no longer in the queue, and so many bytes were taken for it. Returns those that it no longer needs.
+    /// Notifies the group that it has left the queue with `bytes` acquired. Returns the bytes that the group no longer needs.
     fn grant(&self, bytes: usize) -> usize;
 }
 
@@ -32,19 +32,19 @@ impl HostBudget {
         }
     }
 
-    /// Whether any group waits. A new request must not overtake it.
+    /// Returns whether any group waits. A new request must not overtake a waiting group.
     pub(crate) fn is_contended(&self) -> bool {
         self.queued.load(SeqCst) > 0
     }
 
     pub(crate) fn take(&self, bytes: usize) -> bool {
-        // A request larger than the budget goes alone, instead of waiting for ever.
+        // A request that is larger than the budget runs alone, instead of waiting forever.
         let with_more =
             |taken: usize| taken.checked_add(bytes).filter(|sum| *sum <= self.bytes_max || taken == 0);
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
-    /// Takes so many bytes if there is room and no group waits. Otherwise queues the group for them, and sets its flag.
+    /// Acquires `bytes` if capacity is free and no group waits. Otherwise queues `group`, sets `is_queued`, and returns `false`.
     pub(crate) fn take_or_queue(
         &self,
         bytes: usize,
@@ -52,7 +52,7 @@ impl HostBudget {
         is_queued: &AtomicBool,
     ) -> bool {
         let mut waiting = lock(&self.waiting);
-        // First, so that whoever frees room from now on looks at the queue.
+        // Store the count first, so that every later release checks the queue.
         self.queued.store(waiting.len() + 1, SeqCst);
         let is_taken = waiting.is_empty() && self.take(bytes);
         if is_taken {
@@ -64,12 +64,12 @@ impl HostBudget {
         is_taken
     }
 
-    /// Frees so many bytes, and grants the waiting groups theirs, in order, while there is room.
+    /// Releases `bytes`, and grants capacity to the waiting groups in order.
     pub(crate) fn release(&self, bytes: usize) {
         self.taken.fetch_sub(bytes, SeqCst);
         while self.is_contended() {
             let mut waiting = lock(&self.waiting);
-            // If there is no room, requests are under way, and their end leads here again.
+            // If capacity is lacking, requests are in flight, and their release runs this loop again.
             let next = waiting.front().is_some_and(|(bytes, _)| self.take(*bytes));
             let Some((bytes, group)) = next.then(|| waiting.pop_front()).flatten() else { return };
             self.queued.store(waiting.len(), SeqCst);

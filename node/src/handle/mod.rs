@@ -35,15 +35,15 @@ use replica::NODE_STOPPED;
 use replica::ReadLevel;
 use replica::{SessionAnswer, UNIQUE_SESSION};
 
-/// A running node. Cheap to clone; it stops when the last clone is dropped, or at [`shutdown`](Self::shutdown).
+/// A handle to a running node. Clones are cheap. The node stops at [`shutdown`](Self::shutdown), or when the last clone is dropped.
 ///
-/// `D` is the engine that [`builder`](Self::builder) starts with until another is named; this node may run another.
+/// `S` is the state machine. `D` is the default engine of [`builder`](Self::builder). The node itself may run another engine.
 pub struct Node<S: StateMachine, D = ()> {
     shared: Arc<Shared<S>>,
     default_engine: PhantomData<fn() -> D>,
 }
 
-/// What a read takes of the budget of requests, in bytes, beyond what every request does.
+/// Bytes of the request budget that a read takes, in addition to the overhead of every request.
 const READ_BYTES: usize = 128;
 
 impl<S: StateMachine, D> Node<S, D> {
@@ -55,34 +55,35 @@ impl<S: StateMachine, D> Node<S, D> {
         &self.shared
     }
 
-    /// The node's id.
+    /// Returns the node's ID.
     pub fn id(&self) -> NodeId {
         self.shared.node
     }
 
-    /// The same node, as a type that does not name the engine with which [`builder`](Self::builder) starts: for what keeps nodes of any kind.
+    /// Returns a handle to the same node without the default engine in its type. Use it to store nodes with different default engines.
     #[must_use]
     pub fn of_any_engine(&self) -> Node<S> {
         Node { shared: self.shared.clone(), default_engine: PhantomData }
     }
 
-    /// The name of its cluster.
+    /// Returns the name of the node's cluster.
     pub fn cluster(&self) -> &ClusterName {
         &self.shared.cluster
     }
 
-    /// The largest command that it takes, in bytes.
+    /// Returns the maximum size of a command in bytes.
     pub fn command_bytes_max(&self) -> usize {
         self.shared.command_bytes_max
     }
 
-    /// Proposes a command. The answer comes from this node's state machine, after the commit. A node that does not lead forwards it.
+    /// Proposes a command, and returns the response of this node's state machine once the command is committed and applied. A follower
+    /// forwards the command to the leader.
     ///
-    /// The command is queued by this call, in the order of calls. If the node's budget is used up it waits for room, and dropping the
-    /// future takes it back. After that, dropping the future ends the waiting, not the write.
+    /// This call queues the command, so commands are proposed in call order. If the node's request budget is exhausted, the command waits
+    /// for capacity, and dropping the future cancels it. After that, dropping the future does not cancel the write.
     ///
     /// # Errors
-    /// [`Error`] says whether the command may have been carried out.
+    /// The [`Error`] says whether the command may have been applied.
     pub fn propose(
         &self,
         command: S::Command,
@@ -90,7 +91,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.hand_over_when_room(self.encode(command), Request::propose, |(_, answer)| answer)
     }
 
-    /// As [`propose`](Self::propose), and also returns the command's index: a read at [`ReadLevel::AtLeast`] that sees the write anywhere.
+    /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read at [`ReadLevel::AtLeast`] with that index
+    /// sees the write on any node.
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
@@ -101,10 +103,10 @@ impl<S: StateMachine, D> Node<S, D> {
         self.hand_over_when_room(self.encode(command), Request::propose, identity)
     }
 
-    /// Proposes a request of a client's session. `command`, already encoded, is carried out once, however often and on whichever node it is
-    /// proposed, and always gets the same answer. `command` is empty when a session is opened or closed.
+    /// Proposes a request of a client session. The encoded `command` is applied exactly once, however often and on whichever nodes it is
+    /// proposed. Every retry gets the same response. `command` is empty when a session is opened or closed.
     ///
-    /// Clients that number their commands are built on this; see [`SessionOp`]. Two attempts at one command may be under way at once.
+    /// Exactly-once clients are built on this method; see [`SessionOp`]. Two attempts of the same command may be in flight at once.
     ///
     /// Open sessions with [`open_session`](Self::open_session). The ID that [`SessionOp::Open`] gets here is its log position, which a
     /// restored or rebuilt cluster may give to another client.
@@ -119,8 +121,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.propose_in_session_with(op, command, identity)
     }
 
-    /// Opens a session that expires after this idle time, in milliseconds of log time. Its ID has a random part, so a client of an earlier
-    /// cluster cannot use it by accident.
+    /// Opens a session that expires after `idle_max_ms` milliseconds of log time without use. Its ID has a random part, so a client of an
+    /// earlier cluster cannot use it by accident.
     ///
     /// # Errors
     /// As [`propose`](Self::propose). A retry opens another session, and an unused session expires.
@@ -133,8 +135,9 @@ impl<S: StateMachine, D> Node<S, D> {
         self.hand_over_when_room(Ok(Encoded { bytes, ..Encoded::default() }), request, identity)
     }
 
-    /// As [`propose_in_session`](Self::propose_in_session), and gives the answer to `keep` before the next command is applied: a server
-    /// counts it against a budget there, or drops it. `keep` should be short; if it panics, the outcome is unknown.
+    /// Proposes a session request like [`propose_in_session`](Self::propose_in_session), and passes the response to `keep` before the next
+    /// command is applied. A server uses `keep` to count the response against a budget, or to drop it. `keep` should be fast. If it panics,
+    /// the outcome is unknown.
     ///
     /// # Errors
     /// As [`propose_in_session`](Self::propose_in_session).
@@ -156,7 +159,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.hand_over_when_room(checked, request, identity)
     }
 
-    /// Sends the request at once if there is room, else as soon as there is. `pick` returns what the caller gets of the answer.
+    /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost. `pick`
+    /// maps the index and the response to the caller's result.
     pub(crate) fn hand_over_when_room<A, R, B, T>(
         &self,
         command: Result<Encoded, Error>,
@@ -185,7 +189,7 @@ impl<S: StateMachine, D> Node<S, D> {
             };
             return late.boxed().right_future();
         }
-        // Small, because every client moves it about: the rare cases are boxed.
+        // Every client moves this future, so keep it small by boxing the rare cases.
         let handed_in = command.and_then(|command| {
             let bytes = self.shared.cost_of(command.bytes.len());
             let (request, answer) = request(command.bytes, bytes);
@@ -194,7 +198,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let late = match handed_in {
             Ok((None, answer)) => return answer.map(answered).left_future(),
             Ok((Some(token), answer)) => {
-                // A client that waits for room counts as a handle: the node does not stop before.
+                // A client that waits for the budget holds a handle, so that the node does not stop meanwhile.
                 let waiting = (token, self.shared.clone());
                 answer.inspect(move |_| drop(waiting)).map(answered).boxed()
             }
@@ -203,7 +207,7 @@ impl<S: StateMachine, D> Node<S, D> {
         late.right_future()
     }
 
-    /// As [`propose`](Self::propose), but never waits for room: a node whose budget is used up answers [`Error::Busy`].
+    /// Proposes a command like [`propose`](Self::propose), but fails with [`Error::Busy`] instead of waiting for the request budget.
     ///
     /// # Errors
     /// As [`propose`](Self::propose), and [`Error::Busy`].
@@ -229,11 +233,11 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Reads the state, linearizably: `read` sees every write that was answered before this call, on any node. The state machine applies
-    /// nothing while `read` runs, so it should be short.
+    /// Runs a linearizable read. `read` sees every write that completed on any node before this call. The state machine applies nothing
+    /// while `read` runs, so it should be fast.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] when no leader confirmed the read in time, [`Error::Stopped`] when the node has stopped. A read can be retried.
+    /// [`Error::NoLeader`] if no leader confirmed the read in time. [`Error::Stopped`] if the node has stopped. A read is safe to retry.
     pub fn read<A, F>(&self, read: F) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A, F>
     where
         A: Send + 'static,
@@ -242,7 +246,7 @@ impl<S: StateMachine, D> Node<S, D> {
         self.read_at(ReadLevel::Linearizable, read)
     }
 
-    /// As [`read`](Self::read), at the given level.
+    /// Runs a read like [`read`](Self::read), at the consistency level `level`.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -257,8 +261,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// As [`read`](Self::read). [`Error::NoLeader`] also ends a read at [`ReadLevel::AtLeast`] whose entry did not arrive in time, and one
-    /// at [`ReadLevel::Stale`] if the state may be too old and no leader is found within the longest election timeout.
+    /// As for [`read`](Self::read). A read at [`ReadLevel::AtLeast`] also fails with [`Error::NoLeader`] if its entry does not arrive in
+    /// time. So does a read at [`ReadLevel::Stale`] if the state may be too old and there is no leader within `election_timeout_max`.
     pub fn read_at<A, F>(
         &self,
         level: ReadLevel,
@@ -275,7 +279,7 @@ impl<S: StateMachine, D> Node<S, D> {
             let answer =
                 state.and_then(|state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(panicked));
             let unsent = sender.send(answer);
-            // An answer that the caller no longer waits for is dropped here, and may panic as well.
+            // If the caller has stopped waiting, the result is dropped here, which may panic too.
             let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
         });
         let bytes = shared.cost_of(READ_BYTES);
@@ -289,19 +293,20 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Stops the node in good order: it takes no more requests, finishes those under way (for a while), and closes the log. Returns once
-    /// the folder may be opened again. Nothing that was acknowledged is lost; nor would it be if the process were killed.
+    /// Shuts the node down gracefully. The node rejects new requests, waits a limited time for the requests in flight, and closes its log.
+    /// Returns once the data directory can be opened again. No acknowledged write is lost, which also holds if the process is killed.
     pub async fn shutdown(&self) {
         let (done, stopped) = oneshot::channel();
         if self.shared.send(Request::Stop(done)).is_ok() {
             let _ = stopped.await;
         }
-        // A node that has failed takes no request, but may still be closing its log. Its status ends last.
+        // A failed node accepts no request, but may still be closing its log. Its status channel closes last.
         let mut status = self.watch();
         while status.changed().await.is_ok() {}
     }
 
-    /// Waits until `stop` ends, such as a signal to terminate, and then [shuts the node down](Self::shutdown). With this a `main` ends:
+    /// Waits until `stop` completes, and then [shuts the node down](Self::shutdown). `stop` is typically a termination signal, and this
+    /// call is the last statement of `main`:
     ///
     /// ```no_run
     /// # use consensus_api::{Error, StateMachine};
@@ -311,8 +316,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Stopped`] with the cause, if the node stops before, for example because its disk fails. The process should end then, so
-    /// that its supervisor starts it again.
+    /// [`Error::Stopped`] with the cause if the node stops first, for example because its disk fails. The process should then exit, so that
+    /// its supervisor restarts it.
     pub async fn run_until(&self, stop: impl Future) -> Result<(), Error> {
         match select(pin!(stop), pin!(self.shared.ended())).await {
             Either::Left(_) => {
@@ -325,12 +330,12 @@ impl<S: StateMachine, D> Node<S, D> {
 
     fn encode(&self, command: S::Command) -> Result<Encoded, Error> {
         let version = S::version_needed(&command);
-        // A command that does not decode would stop every node that applies it, at every start. One error is better.
+        // A committed command that does not decode would stop every node, at every start. So reject it here.
         let bytes = command.into_bytes().map_err(|error| Error::Refused { reason: error.to_string() });
         Ok(Encoded { bytes: self.check_size(bytes?)?, version })
     }
 
-    /// Checks a command that came encoded.
+    /// Checks the size of an encoded command, and that it decodes.
     fn check(&self, command: Bytes) -> Result<Encoded, Error> {
         let bytes = self.check_size(command)?;
         let unreadable = |error| Error::Refused { reason: format!("the command does not decode: {error}") };
@@ -347,11 +352,11 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-/// Encoded commands.
+/// One or more encoded commands.
 #[derive(Default)]
 pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
-    /// The version of the state machine that they need.
+    /// The state machine version that the commands need.
     pub(crate) version: u32,
 }
 

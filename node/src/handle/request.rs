@@ -1,4 +1,4 @@
-//! [`Request`]: what a handle asks of its node.
+//! [`Request`]: the messages from a node's handles to its driver.
 
 use bytes::Bytes;
 use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
@@ -9,7 +9,8 @@ use replica::AdminRequest;
 use replica::ReadLevel;
 use replica::SessionAnswer;
 
-/// Rare and large parts are boxed, because every request takes the room of the largest. `bytes` is what it has taken of the budget.
+/// A request to the driver. `bytes` is the part of the budget that the request holds. Large and rare fields are boxed to keep the enum
+/// small.
 pub(crate) enum Request<S: StateMachine> {
     Propose { command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
     ProposeBatch { count: u32, commands: Bytes, waiter: Waiter<S::Response>, bytes: usize },
@@ -24,17 +25,17 @@ pub(crate) enum Request<S: StateMachine> {
     Stop(oneshot::Sender<()>),
 }
 
-/// A request, and the receiver of its answer.
+/// A request, and the receiver of its response.
 pub(crate) type WithAnswer<S, A> = (Request<S>, oneshot::Receiver<Written<A>>);
 
 impl<S: StateMachine> Request<S> {
-    /// Proposes a command that takes so many bytes of the budget.
+    /// Returns a request to propose a command. The request holds `bytes` of the budget.
     pub(crate) fn propose(command: Bytes, bytes: usize) -> WithAnswer<S, S::Response> {
         let (answer, receiver) = oneshot::channel();
         (Self::Propose { command, waiter: Waiter::Command(answer), bytes }, receiver)
     }
 
-    /// Proposes so many commands together, encoded as in an entry.
+    /// Returns a request to propose `count` commands atomically. `commands` are encoded as in an entry.
     pub(crate) fn propose_batch(
         count: u32,
         commands: Bytes,
@@ -47,7 +48,7 @@ impl<S: StateMachine> Request<S> {
         )
     }
 
-    /// Proposes a request of a client's session.
+    /// Returns a request to propose a session operation.
     pub(crate) fn propose_in_session<T: Send + 'static>(
         op: SessionOp,
         command: Bytes,
@@ -61,7 +62,7 @@ impl<S: StateMachine> Request<S> {
         )
     }
 
-    /// What it has taken of the budget.
+    /// Returns the bytes of the budget that this request holds.
     pub(crate) const fn bytes(&self) -> usize {
         match self {
             Self::Propose { bytes, .. }
@@ -72,7 +73,7 @@ impl<S: StateMachine> Request<S> {
         }
     }
 
-    /// Ends a request that the node has not begun with.
+    /// Fails a request that the replica has not received.
     pub(crate) fn refuse(self, error: Error) {
         match self {
             Self::Propose { waiter, .. }

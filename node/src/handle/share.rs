@@ -1,20 +1,20 @@
-//! [`Share`]: what one request holds of its node's [budget](super::budget).
+//! [`Permit`]: the bytes of a node's [budget](super::budget) that a request holds.
 
 use std::sync::Arc;
 use std::{fmt, mem};
 
-/// Bytes of the budget. They return to it when this is dropped, however the request ends.
+/// Bytes of the request budget. Dropping the permit releases them, however the request ends.
 pub(crate) struct Share {
     bytes: usize,
     issuer: Issuer,
 }
 
-/// Makes the shares of one budget. The node does that when it takes a request in: if clients did, their threads would compete for the
+/// Creates the permits of a budget. The driver creates them when it receives requests. If clients did, their threads would contend on the
 /// reference count.
 #[derive(Clone)]
 pub(crate) struct Issuer(Arc<Release>);
 
-/// Returns so many bytes to the budget.
+/// A function that returns a number of bytes to the budget.
 type Release = dyn Fn(usize) + Send + Sync;
 
 impl Issuer {
@@ -22,14 +22,14 @@ impl Issuer {
         Self(Arc::new(release))
     }
 
-    /// The share of a request that has taken so many bytes.
+    /// Returns the permit of a request that has acquired `bytes`.
     pub(crate) fn share(&self, bytes: usize) -> Share {
         Share { bytes, issuer: self.clone() }
     }
 }
 
 impl Share {
-    /// One share that holds the bytes of all these, which return with one access to the budget then.
+    /// Moves the bytes of all `permits` into 1 permit, so that a single access to the budget releases them.
     pub(crate) fn merged<'a>(mut shares: impl Iterator<Item = &'a mut Self>) -> Option<Self> {
         let first = shares.next()?;
         let others: usize = shares.map(|share| mem::take(&mut share.bytes)).sum();

@@ -1,4 +1,4 @@
-//! [`Shared`]: what the handles of a node share.
+//! [`NodeShared`]: the state that all handles of a node share.
 
 use std::sync::{Arc, Weak};
 
@@ -15,13 +15,14 @@ use replica::NodeConfig;
 use replica::SharedOrigin;
 use replica::{RUNTIME_GONE, Status};
 
+/// The request channel, the budget, the status and the constant properties of a node.
 pub(crate) struct Shared<S: StateMachine> {
     pub(crate) cluster: ClusterName,
     pub(crate) origin: SharedOrigin,
     pub(crate) node: NodeId,
     pub(crate) group: GroupId,
     pub(crate) engine: EngineName,
-    /// Gone once the node has stopped: a handle that is kept does not keep the storage.
+    /// The snapshot storage. The reference is weak, so that a handle does not keep the storage open after the node has stopped.
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
     requests: UnboundedSender<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
@@ -31,7 +32,7 @@ pub(crate) struct Shared<S: StateMachine> {
     pub(crate) status: SharedStatus,
 }
 
-/// What a request counts for beyond its own bytes.
+/// Bytes of the budget that each request takes in addition to its payload.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 impl<S: StateMachine> Shared<S> {
@@ -59,13 +60,13 @@ impl<S: StateMachine> Shared<S> {
         }
     }
 
-    /// Whether all members run this version of the state machine.
+    /// Returns whether the members have agreed on at least version `machine` of the state machine.
     #[inline]
     pub(crate) fn is_in_force(&self, machine: u32) -> bool {
         machine == 0 || machine <= self.status.upgrade(|upgrade| upgrade.agreed.machine)
     }
 
-    /// Waits until all members run this version of the state machine, or until that is not to be expected soon.
+    /// Waits until the members have agreed on version `machine` of the state machine. Fails if no agreement is expected soon.
     pub(crate) async fn comes_in_force(&self, machine: u32) -> Result<(), Error> {
         let (mut status, mut allowed) = (self.status.watch(), None);
         let is_decided = |status: &Status| {
@@ -76,12 +77,13 @@ impl<S: StateMachine> Shared<S> {
         allowed.unwrap_or_else(|| Err(self.stopped()))
     }
 
-    /// What a request with so many bytes takes of the budget. One larger than the budget takes all of it, instead of waiting for ever.
+    /// Returns the bytes of the budget that a payload of `bytes` takes. An oversized request takes the whole budget instead of waiting
+    /// forever.
     pub(crate) fn cost_of(&self, bytes: usize) -> usize {
         (bytes + REQUEST_OVERHEAD_BYTES).min(self.request_bytes_max)
     }
 
-    /// Sends a request that takes so many bytes of the budget, if there is room and no other request waits for it.
+    /// Sends a request that takes `bytes` of the budget. Fails with [`Error::Busy`] if capacity is lacking or another request waits.
     pub(crate) fn hand_in(&self, bytes: usize, request: Request<S>) -> Result<(), Error> {
         if self.budget.try_take(bytes) {
             self.send(request).inspect_err(|_| self.budget.release(bytes))
@@ -92,7 +94,7 @@ impl<S: StateMachine> Shared<S> {
         }
     }
 
-    /// Sends a request as soon as there is room for it, unless the returned token is dropped before.
+    /// Sends a request as soon as the budget has capacity. Returns a token if the request waits. Dropping the token cancels the request.
     pub(crate) fn hand_in_or_wait(
         &self,
         bytes: usize,
@@ -105,12 +107,12 @@ impl<S: StateMachine> Shared<S> {
         self.budget.wait(bytes, request).map(Some).map_err(|_| self.stopped())
     }
 
-    /// Sends a request that takes nothing of the budget.
+    /// Sends a request that takes no budget.
     pub(crate) fn send(&self, request: Request<S>) -> Result<(), Error> {
         self.requests.send(request).map_err(|_| self.stopped())
     }
 
-    /// Sends a request that takes nothing of the budget, and waits for its answer.
+    /// Sends a request that takes no budget, and waits for its response.
     pub(crate) async fn ask<A>(&self, request: fn(oneshot::Sender<A>) -> Request<S>) -> Result<A, Error> {
         let (sender, receiver) = oneshot::channel();
         self.send(request(sender))?;
@@ -120,13 +122,14 @@ impl<S: StateMachine> Shared<S> {
         }
     }
 
-    /// As [`stopped`](Self::stopped), for a request that the node has dropped: the node is about to end, and reports the cause in a moment.
+    /// Waits until the node has published its stop cause, and returns the error. Use it after the node has dropped a request.
     pub(crate) async fn ended(&self) -> Error {
         let mut status = self.status.watch();
         let _ = status.wait_for(|status| status.stopped.is_some()).await;
         self.stopped()
     }
 
+    /// Returns [`Error::Stopped`] with the published cause.
     pub(crate) fn stopped(&self) -> Error {
         let cause = self.status.read(|status| status.stopped.clone());
         Error::Stopped { cause: cause.unwrap_or_else(|| RUNTIME_GONE.into()) }

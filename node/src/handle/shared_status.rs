@@ -1,4 +1,4 @@
-//! [`SharedStatus`]: the status that a node publishes, as its handles read it.
+//! [`SharedStatus`]: the handles' view of the status that a node publishes.
 
 use tokio::sync::watch;
 

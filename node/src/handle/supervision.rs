@@ -1,4 +1,4 @@
-//! What a part that runs beside a node, such as a listener or a periodic task, reports to it.
+//! The methods of [`Node`] through which a companion task, such as a listener, reports warnings and failures.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -11,20 +11,21 @@ use crate::handle::request::Request;
 use replica::panic_message;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Adds a warning for operators, from a part that runs beside the node: to the log, and to [`Status::notes`](crate::Status::notes).
+    /// Logs a warning for operators, and adds it to [`Status::notes`](crate::Status::notes). It is meant for tasks that run beside the
+    /// node.
     pub fn note(&self, note: String) {
-        // A node that has stopped needs no warning.
+        // A stopped node needs no warning.
         let _ = self.shared().send(Request::Note(note));
     }
 
-    /// Ends the node at once, because a part that it needs has failed. It answers every request, and
-    /// [`Status::stopped`](crate::Status::stopped) has the cause, unless there was an earlier one.
+    /// Stops the node at once, because a task that it depends on has failed. All pending requests fail.
+    /// [`Status::stopped`](crate::Status::stopped) reports `cause`, unless the node has already stopped.
     pub fn fail(&self, cause: String) {
         let _ = self.shared().send(Request::Fail(cause));
     }
 
-    /// Runs a task that the service cannot do without. If it panics, the node [fails](Self::fail) with the name of the `part` and the
-    /// panic's message, so that the process can be restarted. The future holds the node, as a clone does.
+    /// Runs a task that the service depends on. If the task panics, the node [fails](Self::fail) with the name `part` and the panic
+    /// message, so that the process can be restarted. The future keeps the node running, like a clone of the handle.
     ///
     /// ```no_run
     /// # fn start<S: consensus_api::StateMachine>(node: quorate_node::Node<S>, send_mails: impl Future<Output = ()> + Send + 'static) {

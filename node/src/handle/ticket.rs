@@ -1,4 +1,4 @@
-//! Where answers go: [`ProposalTicket`] and [`ReadTicket`].
+//! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending request.
 
 use std::fmt;
 
@@ -11,28 +11,28 @@ use replica::{Reply, SessionAnswer};
 
 const KEEP_PANICKED: &str = "the caller panicked over the answer";
 
-/// The result of a write: its index and its answer.
+/// The result of a write: its log index and its response.
 pub(crate) type Written<A> = Result<(Index, A), Error>;
 
-/// Where the answers to one or several commands go, and what the commands take of the node's budget until their entry is applied.
+/// The response channel of one or more commands, and the permit that they hold until their entry is applied.
 #[derive(Debug)]
 pub(crate) struct ProposalTicket<A> {
     pub(crate) waiter: Waiter<A>,
     pub(crate) share: Share,
 }
 
-/// The channel for an answer.
+/// The response channel of a proposal.
 #[derive(Debug)]
 pub(crate) enum Waiter<A> {
-    /// For the state machine's answer.
+    /// Receives the state machine's response to a single command.
     Command(oneshot::Sender<Written<A>>),
-    /// For the answers to several commands, all at once.
+    /// Receives the responses to an atomic batch, all at once.
     Batch(Box<BatchAnswers<A>>),
-    /// For a session's answer.
+    /// Receives the response to a session request.
     Session(SessionWaiter),
 }
 
-/// Sends what its client keeps of a session's answer.
+/// Passes a session response through the client's `keep` function, and sends the result.
 pub(crate) struct SessionWaiter(Box<dyn Send + FnOnce(Written<SessionAnswer>)>);
 
 impl SessionWaiter {
@@ -44,7 +44,7 @@ impl SessionWaiter {
             let kept = written.and_then(|(index, answer)| {
                 caught(|| (index, keep(answer))).or(Err(Error::OutcomeUnknown { reason: KEEP_PANICKED }))
             });
-            // If the client is gone, what it kept is dropped here, and may panic as well.
+            // If the client has stopped waiting, the result is dropped here, which may panic too.
             let _ = caught(|| drop(sender.send(kept)));
         };
         (Self(Box::new(send)), receiver)
@@ -62,10 +62,11 @@ impl fmt::Debug for SessionWaiter {
 }
 
 impl<A> ProposalTicket<A> {
-    /// Sends an answer. The client may be gone: the write counts all the same. A ticket that waits for more answers is returned.
+    /// Delivers a response. The write has taken effect even if the client has stopped waiting. Returns the ticket if it expects more
+    /// responses.
     pub(crate) fn answer(self, index: Index, reply: Reply<A>) -> Option<Self> {
         let Self { waiter, share } = self;
-        // The waiter and the kind of the entry are chosen together, so each gets a reply of its own kind.
+        // The waiter and the entry kind are chosen together, so the reply always has the matching kind.
         match (waiter, reply) {
             (Waiter::Command(waiter), Reply::Answer(answer)) => {
                 drop(waiter.send(Ok((index, answer))));
@@ -85,15 +86,15 @@ impl<A> ProposalTicket<A> {
         None
     }
 
-    /// Ends without an answer.
+    /// Fails the proposal with `error`.
     pub(crate) fn fail(self, error: Error) {
-        // First, because the client may send its next request at once.
+        // Release the budget first, because the client may send its next request at once.
         drop(self.share);
         self.waiter.fail(error);
     }
 }
 
-/// The answers of a batch, as they come.
+/// Collects the responses of an atomic batch.
 #[derive(Debug)]
 pub(crate) struct BatchAnswers<A> {
     waiter: oneshot::Sender<Written<Vec<A>>>,
@@ -106,7 +107,7 @@ impl<A> Waiter<A> {
         Self::Batch(Box::new(BatchAnswers { waiter, answers: Vec::with_capacity(count), count }))
     }
 
-    /// Ends without an answer.
+    /// Sends `error` to the client.
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Command(waiter) => drop(waiter.send(Err(error))),
@@ -124,17 +125,17 @@ impl<A> Waiter<A> {
     }
 }
 
-/// What a read does with the state, or with the error if there is none.
+/// A read's closure. It receives the state, or the error that prevents the read.
 pub(crate) type ReadFn<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
 
-/// A read that waits for its turn.
+/// A pending read, with its budget permit.
 pub(crate) struct ReadTicket<S> {
     pub(crate) read: ReadFn<S>,
     pub(crate) share: Share,
 }
 
 impl<S> ReadTicket<S> {
-    /// Runs the read on this state, or reports why that is not possible.
+    /// Runs the read on `state`, or passes the error to it.
     pub(crate) fn finish(self, state: Result<&S, Error>) {
         drop(self.share);
         (self.read)(state);

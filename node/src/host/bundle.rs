@@ -1,17 +1,17 @@
-//! The byte form of a bundle: the frames of many groups, and the signals of their hosts, in one frame of the transport.
+//! The encoding of a *bundle*: a transport frame that holds the frames of many groups, and the signals between their hosts.
 //!
-//! So any transport carries groups, and a round of small messages costs one frame. The frames of group 0 travel as they are.
+//! With bundles, any transport can carry groups, and many small messages cost 1 frame. The frames of group 0 are not bundled.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Frame, Generation, GroupId, Index, MessageError};
 
 use crate::host::link::{Listing, Pulse, Signal};
 
-/// The first byte of a bundle. No message of a node begins with it.
+/// The first byte of a bundle. No peer message begins with this byte.
 pub(crate) const KIND: u8 = 19;
-/// The most that a bundle adds to a frame.
+/// Maximum bytes that a bundle adds to a frame.
 pub(crate) const OVERHEAD_BYTES: usize = 14;
-/// No engine's heartbeat is longer.
+/// Maximum size in bytes of an engine's heartbeat in a quiescence record.
 pub(crate) const HEARTBEAT_BYTES_MAX: usize = 255;
 
 const FRAME: u8 = 1;
@@ -34,14 +34,14 @@ pub(crate) fn is_bundle(frame: &Frame) -> bool {
     frame.head.first() == Some(&KIND)
 }
 
-/// Appends a frame with a copy of its body.
+/// Appends a frame, and copies its body.
 pub(crate) fn put_frame(group: GroupId, frame: &Frame, out: &mut BytesMut) {
     put_head(FRAME, group, &frame.head, out);
     out.put_u32_le(frame.body.len() as u32);
     out.put_slice(&frame.body);
 }
 
-/// Appends a frame whose body will be that of the bundle. Nothing may follow.
+/// Appends the head of a frame whose body becomes the bundle's body. No item may follow.
 pub(crate) fn put_last_frame(group: GroupId, head: &[u8], out: &mut BytesMut) {
     put_head(LAST_FRAME, group, head, out);
 }
@@ -79,7 +79,7 @@ pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
     }
 }
 
-/// The items of a bundle, in order. Nothing follows an error.
+/// An iterator over the items of a bundle. It ends after the first error.
 pub(crate) struct Items(Frame);
 
 impl Items {
@@ -96,7 +96,7 @@ impl Items {
                 let head = take_bytes(from, len as usize)?;
                 let body = if kind == FRAME {
                     let len = from.try_get_u32_le()?;
-                    // A replica may keep an entry for long, and counts only its bytes.
+                    // Copy, because a replica may cache an entry for a long time, and counts only the entry's own bytes.
                     Bytes::copy_from_slice(&take_bytes(from, len as usize)?)
                 } else {
                     std::mem::take(&mut self.0.body)

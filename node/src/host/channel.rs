@@ -1,4 +1,4 @@
-//! [`HostChannel`]: frames between hosts that belong to no group.
+//! [`HostChannel`]: a transport between hosts that belongs to no group.
 
 use std::fmt;
 use std::task::{Context, Poll};
@@ -12,11 +12,11 @@ use crate::host::mailbox::Mailbox;
 use crate::host::post::Claim;
 
 impl<D, E> Host<D, E> {
-    /// A transport to the channels of the same number on the other hosts, over this host's connections. For what is built on groups, such
-    /// as a router. The number must be one that no group uses, on any host.
+    /// Returns a transport to the channels with the same number on the other hosts, over this host's connections. It is meant for layers
+    /// above the groups, such as a router. No group on any host may use the number.
     ///
     /// # Errors
-    /// [`StartError::Group`] if the number is 0 or in use here, or the host has stopped.
+    /// [`StartError::Group`] if the number is 0 or is in use on this host, or if the host has stopped.
     pub fn channel(&self, number: impl Into<GroupId>) -> Result<HostChannel, StartError> {
         let group = number.into();
         let claim = match group {
@@ -27,8 +27,8 @@ impl<D, E> Host<D, E> {
     }
 }
 
-/// See [`Host::channel`]. It needs no [`attach`](Transport::attach), and loses frames like any transport. The host runs for as long as
-/// this exists, unless it is shut down.
+/// A transport between hosts that belongs to no group. See [`Host::channel`]. It needs no [`attach`](Transport::attach), and may lose
+/// frames like any transport. It keeps the host running, unless the host is shut down.
 pub struct HostChannel(Claim);
 
 impl Transport for HostChannel {

@@ -1,28 +1,31 @@
-//! [`HostConfig`]: the options of a host, each with its default and its range.
+//! [`HostConfig`]: the options of a host, with their defaults and ranges.
 
 use consensus_api::options;
 
 options! {
-    /// Options of a [`Host`](crate::Host): what its groups share. Those of each group are a [`NodeConfig`](crate::NodeConfig).
+    /// The options of a [`Host`](crate::Host), which apply to all its groups together. Each group also has a
+    /// [`NodeConfig`](crate::NodeConfig).
     ///
     /// ```
     /// let config = quorate_node::HostConfig::default().cache_bytes_max(1 << 30);
     /// ```
     #[derive(Clone, Copy, Debug)]
     pub struct HostConfig {
-        /// Whether idle groups rest. If not, this host sends and hears no pulses, and each of its groups has heartbeats of its own. The same
-        /// holds if the shortest election timeout is below four heartbeats.
+        /// Whether idle groups quiesce. A quiescent group sends no heartbeats and frees its buffers, and 1 host heartbeat replaces the
+        /// heartbeats of all such groups. With `false`, this host sends no host heartbeats and ignores those that it receives. Quiescence
+        /// is also off if `election_timeout_min` is below 4 heartbeats.
         rests: bool = [true] in [any],
-        /// For how many heartbeats a group is idle before it rests.
+        /// Idle time after which a group quiesces, in heartbeats.
         rest_after_heartbeats: u32 = [10] in [2 ..= 10000],
-        /// Bytes of requests under way in all groups; further ones wait. Each group has its own limit besides.
+        /// Maximum bytes of requests in flight in all groups together. Further requests wait. Each group also has its own limit.
         request_bytes_max: usize = [256 MiB] in [1 KiB ..= 64 GiB],
-        /// Bytes of recent entries in memory. The groups that are awake get equal parts, within their own limits.
+        /// Total size in bytes of the entry caches. The groups that are not quiescent get equal parts, up to their own limits.
         cache_bytes_max: usize = [256 MiB] in [0 ..= 64 GiB],
-        /// Bytes of entries handed to the state machines and not yet applied, in equal parts likewise. Each gets at least one entry.
+        /// Maximum bytes of entries that were passed to the state machines and are not applied yet. The groups that are not quiescent get
+        /// equal parts, and at least 1 entry each.
         apply_bytes_max: usize = [128 MiB] in [1 ..= 64 GiB],
-        /// Threads for the state machines that do not run on their group's task. 0 means one for each processor. More are started for as
-        /// long as all hang.
+        /// Number of threads for the state machines that do not run on their group's task. 0 means 1 per processor. More threads are added
+        /// while all of them are blocked.
         threads: usize = [0] in [0 ..= 1024],
     }
     ignored { paces: bool = true, }

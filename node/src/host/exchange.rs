@@ -1,6 +1,6 @@
-//! [`Exchange`]: what the drivers of a host's groups and the host's own task have in common.
+//! [`HostShared`]: the state that a host's task shares with the drivers of its groups.
 //!
-//! Locks are taken in the order of the fields, and a mailbox's last.
+//! The lock order is the order of the fields. A mailbox's lock comes last.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -18,36 +18,38 @@ use crate::host::outbox::Outbox;
 use crate::lock::lock;
 use crate::worker::pool::Pools;
 
+/// The state that a host's task shares with the drivers of its groups.
 pub(crate) struct Exchange {
     pub(crate) settings: Settings,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pools: Arc<Pools>,
     pub(crate) budget: Arc<HostBudget>,
     pub(crate) counts: Counts,
-    /// Why the host has failed, or that it is being shut down. No group starts any more.
+    /// The cause of the host's failure or shutdown. Once it is set, no group can start.
     pub(crate) stopped: OnceLock<Arc<str>>,
-    /// Notified when a mailbox is gone.
+    /// Notified when a group's mailbox is removed.
     pub(crate) departures: Notify,
     pub(crate) mailboxes: Mutex<Mailboxes>,
     pub(crate) peers: Mutex<Peers>,
-    /// `None` once the host has ended.
+    /// The host's transport. `None` once the host has ended.
     pub(crate) transport: Mutex<Option<Box<dyn Transport>>>,
 }
 
-/// What is fixed when a host starts.
+/// The settings that are fixed when a host starts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) node: NodeId,
     pub(crate) timing: Timing,
-    /// How long a group is idle before it rests. `None` if this host knows no pulses.
+    /// Idle time after which a group quiesces. `None` if quiescence and host heartbeats are off.
     pub(crate) rest_after: Option<Duration>,
     pub(crate) frame_bytes_max: usize,
     pub(crate) cache_bytes_max: usize,
     pub(crate) apply_bytes_max: usize,
-    /// Its storage has taken the place of a damaged one.
+    /// Whether the host's storage replaces a damaged storage.
     pub(crate) is_substitute: bool,
 }
 
+/// Counters over all groups of a host.
 #[derive(Default, Debug)]
 pub(crate) struct Counts {
     pub(crate) running: AtomicUsize,
@@ -58,31 +60,31 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// The replicas that do not rest; at least 1.
+    /// Returns the number of replicas that are not quiescent, and at least 1.
     pub(crate) fn awake(&self) -> usize {
         self.running.load(Relaxed).saturating_sub(self.resting.load(Relaxed)).max(1)
     }
 }
 
-/// The other hosts.
+/// The outboxes and links to the other hosts.
 pub(crate) struct Peers {
     pub(crate) by_node: BTreeMap<NodeId, Peer>,
-    /// Something was put into an outbox since the host's task last emptied them.
+    /// Whether an outbox was written to since the host's task last flushed the outboxes.
     pub(crate) has_mail: bool,
-    /// That task, unless it has been woken.
+    /// The waker of the host's task. `None` once the task has been woken.
     pub(crate) waker: Option<Waker>,
     settings: Settings,
     random: Prng,
 }
 
-/// A host with which this one has a group other than 0 in common. Others get no bundles, for they may be nodes without a host.
+/// A host that shares a group other than 0 with this host. Other peers get no bundles, because they may be plain nodes.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) outbox: Outbox,
     pub(crate) link: Link,
-    /// Set once group 0 has removed the peer: since when no other group has sent to it.
+    /// Set once group 0 has removed the peer: the time since which no other group has used the peer.
     pub(crate) unused_since: Option<Time>,
-    /// A group has sent to it since the host's task last looked.
+    /// Whether a group has sent to the peer since the last host heartbeat.
     pub(crate) is_used: bool,
 }
 
@@ -91,7 +93,7 @@ impl Peers {
         Self { by_node: BTreeMap::new(), has_mail: false, waker: None, settings, random }
     }
 
-    /// A peer that is about to be sent something. A new one gets its first pulse.
+    /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if needed, and queues its first host heartbeat.
     pub(crate) fn to(&mut self, node: NodeId) -> &mut Peer {
         self.has_mail = true;
         self.waker.take().into_iter().for_each(Waker::wake);

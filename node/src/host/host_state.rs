@@ -1,4 +1,4 @@
-//! [`HostState`]: what the task and the handles of a host share.
+//! [`HostState`]: the state that a host's task shares with its handles.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,12 +10,13 @@ use crate::lock::lock;
 use replica::Notes;
 use replica::{RUNTIME_GONE, SHUT_DOWN};
 
+/// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {
     pub(crate) exchange: Arc<Exchange>,
-    /// `None` once it is closed.
+    /// The host's storage. `None` once it is closed.
     pub(crate) storage: Mutex<Option<AnyStorage>>,
     notes: Mutex<Notes>,
-    /// All handles are gone.
+    /// Whether all handles are dropped.
     pub(crate) is_abandoned: AtomicBool,
 }
 
@@ -39,13 +40,13 @@ impl HostState {
         lock(&self.notes).texts().to_vec()
     }
 
-    /// Ready when the host has no more to do. Has the task woken by mail, and by whatever may end the host.
+    /// Returns `Ready` once the host can end. Registers the task's waker for outgoing frames, and for events that may end the host.
     pub(crate) fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
         let exchange = &self.exchange;
         lock(&exchange.peers).waker.get_or_insert_with(|| cx.waker().clone());
         let is_stopped = exchange.stopped.get().is_some();
         if !is_stopped && !self.is_abandoned.load(Ordering::Acquire) {
-            return Poll::Pending; // nearly always
+            return Poll::Pending; // the common case
         }
         let is_used =
             lock(&exchange.mailboxes).values().any(|mailbox| !is_stopped || mailbox.is_of_a_replica());
@@ -56,9 +57,9 @@ impl HostState {
         Poll::Ready(())
     }
 
-    /// No group starts any more, and the task stops those that run.
+    /// Marks the host as stopped. No group can start afterwards, and the host's task stops the running groups.
     pub(crate) fn stop(&self, cause: &str) {
-        // Under this lock, so that a group that starts meanwhile is either refused or stopped.
+        // Hold the lock, so that a group which starts concurrently is either rejected or stopped.
         let mailboxes = lock(&self.exchange.mailboxes);
         let is_first = self.exchange.stopped.set(cause.into()).is_ok();
         drop(mailboxes);

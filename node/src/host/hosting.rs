@@ -1,4 +1,4 @@
-//! [`Hosting`]: what a host gives a node that is one of its groups.
+//! [`GroupSetup`]: the resources that a host passes to the node of a group.
 
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
@@ -9,13 +9,14 @@ use crate::host::post::Claim;
 use crate::lock::lock;
 use replica::NodeConfig;
 
-/// So many different values of a kind are shared. Groups with yet others have their own.
+/// Number of distinct values of each kind that stay interned. A further value replaces the most recent value.
 const SHARED_MAX: usize = 64;
 
+/// The resources that a host passes to the builder of a group's node.
 pub(crate) struct Hosting {
     pub(crate) claim: Claim,
     pub(crate) interned: Arc<Interned>,
-    /// Set in a simulation: the source of all randomness.
+    /// The seed of all randomness, in a simulation.
     pub(crate) simulation_seed: Option<u64>,
 }
 
@@ -26,7 +27,7 @@ impl Hosting {
     }
 }
 
-/// What most groups have alike, kept once.
+/// Values that are equal for most groups, stored once.
 #[derive(Default)]
 pub(crate) struct Interned {
     options: Mutex<Vec<Arc<NodeConfig>>>,
@@ -39,7 +40,7 @@ impl Interned {
         intern(&self.options, Arc::new(options.clone()))
     }
 
-    /// Its name, and its initial members.
+    /// Interns a cluster name with its initial members.
     pub(crate) fn cluster(&self, cluster: (ClusterName, Membership)) -> (ClusterName, Membership) {
         intern(&self.clusters, cluster)
     }
@@ -55,7 +56,7 @@ impl Interned {
     }
 }
 
-/// A clone of the known value that equals `new`.
+/// Returns a clone of the known value that equals `new`, and adds `new` if there is none.
 fn intern<T: Clone + PartialEq>(known: &Mutex<Vec<T>>, new: T) -> T {
     let mut known = lock(known);
     known.iter().find(|known| **known == new).cloned().unwrap_or_else(|| {

@@ -1,9 +1,9 @@
-//! [`Link`]: what two hosts know of the groups that rest between them. Pure: no clock, no I/O.
+//! [`Link`]: the protocol by which 2 hosts track the quiescent groups between them. It is pure: it has no clock and no I/O.
 //!
-//! The leader's host owns the truth. It *lists* each group that it lets rest, and tells the other host of every change. Each pulse carries
-//! a digest of its list. A pulse whose digest is that of the other's copy *vouches* for all groups in it: it stands in for their heartbeats.
-//! If the digests differ, the other host asks for the *roll*, which is the whole list. So whatever was lost, late or duplicated, and whichever
-//! host restarted, the copy is right again within a few pulses.
+//! The leader's host is the source of truth. It keeps a [`QuiescenceRecord`] for each quiescent group that it leads, and sends every change
+//! to the other host. Each *host heartbeat* carries a digest of these records. If the digest matches the receiver's copy, the host
+//! heartbeat *confirms* all groups in the copy, and replaces their own heartbeats. If the digests differ, the receiver requests a *full
+//! resync* of the records. So the copy is correct again within a few host heartbeats after any loss, delay, duplication or restart.
 
 #[cfg(test)]
 mod tests;
@@ -15,94 +15,101 @@ use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{Generation, GroupId, Index, Prng, Time};
 
-/// The most groups of a host.
+/// Maximum number of groups on a host.
 pub(crate) const GROUPS_MAX: usize = 1 << 20;
 
-/// What a leader says of its resting group.
+/// A leader's announcement that its group is quiescent at this generation and commit index.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Listing {
     pub(crate) generation: Generation,
     pub(crate) commit: Index,
-    /// Differs if the leader's program reads other commands.
+    /// The digest of the leader's command schema and version.
     pub(crate) program: u32,
-    /// Its last heartbeat for this member. One that has restarted learns from it who leads and what is committed, without waking anybody.
+    /// The leader's last heartbeat for this member. A restarted member learns the leader and the commit index from it, without waking the
+    /// group.
     pub(crate) heartbeat: Bytes,
 }
 
+/// The periodic message between 2 hosts that replaces the heartbeats of their quiescent groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Pulse {
-    /// Counts up from a random number, so an echo of an earlier incarnation is not taken for one of this.
+    /// The sequence number. It starts at a random value, so that an echo for an earlier incarnation is not mistaken for a current echo.
     pub(crate) number: u64,
-    /// The number of the last pulse that came from the receiver.
+    /// The sequence number of the last host heartbeat that the sender has received from the receiver.
     pub(crate) echo: u64,
-    /// Of the sender's list.
+    /// The digest of the sender's quiescence records.
     pub(crate) digest: u64,
+    /// Whether the sender requests a full resync.
     pub(crate) wants_roll: bool,
 }
 
-/// What hosts tell each other.
+/// A message between hosts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Signal {
     Pulse(Pulse),
-    /// The group is listed.
+    /// Adds or replaces the quiescence record of a group.
     Rest(GroupId, Listing),
-    /// It is no longer listed.
+    /// Removes the quiescence record of a group.
     Awake(GroupId),
-    /// From a member that cannot rest as listed: it needs heartbeats.
+    /// Asks the leader to resume heartbeats, because a member does not match the quiescence record.
     Wake(GroupId),
-    /// The whole list follows.
+    /// Begins a full resync. All quiescence records follow.
     RollBegins,
     RollEnds,
 }
 
-/// What follows from a signal, or from the passing of time.
+/// An action that a [`Link`] requests after a signal or a timeout.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Consequence {
     Send(Signal),
-    /// The replica of this group has to check whether it rests.
+    /// The replica of this group has to check whether it can be quiescent.
     Check(GroupId),
-    /// The group is no longer listed. Its leader was last vouched for at that time.
+    /// The group's quiescence record was removed. Its leader was last confirmed at this time.
     Unlisted(GroupId, Time),
-    /// The leader of this group has to send heartbeats.
+    /// The leader of this group has to resume heartbeats.
     Wake(GroupId),
-    /// The peer's pulses vouch, after they have not.
+    /// The peer's host heartbeats have begun to confirm its records.
     Vouches,
-    /// They have stopped.
+    /// The peer's host heartbeats have timed out.
     Silent,
 }
 
-/// What the peer's pulses say of the groups that it leads.
+/// The state of the host heartbeats from a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) enum Trust {
-    /// There are none.
+    /// No host heartbeats arrive.
     #[default]
     Silent,
-    /// They come, and have not vouched for long.
+    /// Host heartbeats arrive, but their digests have not matched recently.
     Doubted,
+    /// Host heartbeats arrive, and their digests match.
     Vouched,
 }
 
-/// One end of the link between two hosts.
+/// One end of the link between 2 hosts.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Link {
-    /// The groups that this host leads and lets rest, and of which the peer is a member.
+    /// The records of the quiescent groups that this host leads, and of which the peer is a member.
     led: List,
-    /// The copy of the peer's list.
+    /// The copy of the peer's records.
     followed: List,
-    /// During a roll: the groups of the copy that it has not named yet.
+    /// During a full resync: the groups in `followed` that the resync has not included yet, in descending order.
     unnamed: Option<Vec<GroupId>>,
-    /// The last pulse sent, the last one that the peer has echoed, and the first one after the last roll.
+    /// The sequence number of the last host heartbeat that was sent.
     sent: u64,
+    /// The highest sequence number that the peer has echoed.
     echoed: u64,
+    /// The sequence number of the first host heartbeat after the last full resync.
     rolled: u64,
-    /// The last pulse received.
+    /// The sequence number of the last host heartbeat that was received.
     received: u64,
-    /// Pulses in a row whose digest was another. One may have overtaken a change.
+    /// Number of consecutive host heartbeats whose digest did not match. A single mismatch may come from a heartbeat that overtook a
+    /// change.
     mismatches: u8,
     heard_at: Time,
     pub(crate) vouched_at: Time,
     pub(crate) trust: Trust,
-    /// When an echo last showed that pulses get through in both directions; `None` if that is too long ago.
+    /// The time at which an echo last showed that host heartbeats pass in both directions. `None` once that has timed out.
     pub(crate) answered_at: Option<Time>,
 }
 
@@ -113,7 +120,7 @@ struct List {
 }
 
 impl List {
-    /// Returns whether that is a change.
+    /// Adds or replaces a record. Returns whether the digest has changed.
     fn insert(&mut self, group: GroupId, listing: Listing) -> bool {
         let (before, hash) = (self.digest, hash(group, &listing));
         self.remove(group);
@@ -122,7 +129,7 @@ impl List {
         self.digest != before
     }
 
-    /// Returns whether it was there.
+    /// Removes a record. Returns whether it existed.
     fn remove(&mut self, group: GroupId) -> bool {
         let Some(old) = self.groups.remove(&group) else { return false };
         self.digest = self.digest.wrapping_sub(hash(group, &old));
@@ -130,7 +137,7 @@ impl List {
     }
 }
 
-/// The share of a listing in a digest.
+/// Returns the contribution of a record to the digest.
 fn hash(group: GroupId, Listing { generation, commit, .. }: &Listing) -> u64 {
     [group.0.into(), generation.round, generation.node.0, commit.0]
         .into_iter()
@@ -143,25 +150,28 @@ impl Link {
         Self { sent: first, echoed: first, rolled: first, ..Self::default() }
     }
 
-    /// Whether no group rests between the two.
+    /// Returns whether no group is quiescent between the 2 hosts.
     pub(crate) fn is_empty(&self) -> bool {
         self.led.groups.is_empty() && self.followed.groups.is_empty()
     }
 
+    /// Adds the record of a group that this host leads. Returns the signal for the peer.
     pub(crate) fn list(&mut self, group: GroupId, listing: Listing) -> Signal {
         self.led.insert(group, listing.clone());
         Signal::Rest(group, listing)
     }
 
+    /// Removes the record of a group that this host leads. Returns the signal for the peer, if the record existed.
     pub(crate) fn unlist(&mut self, group: GroupId) -> Option<Signal> {
         self.led.remove(group).then_some(Signal::Awake(group))
     }
 
-    /// What the peer says of this group, if it has listed it.
+    /// Returns the peer's record for `group`, if any.
     pub(crate) fn listing(&mut self, group: GroupId) -> Option<&mut Listing> {
         self.followed.groups.get_mut(&group)
     }
 
+    /// Returns the next host heartbeat to send.
     pub(crate) fn pulse(&mut self) -> Signal {
         self.sent += 1;
         let mut wants_roll = self.mismatches > u8::from(self.trust == Trust::Vouched);
@@ -169,11 +179,13 @@ impl Link {
         Signal::Pulse(Pulse { number: self.sent, echo: self.received, digest: self.led.digest, wants_roll })
     }
 
+    /// Handles a signal from the peer, and appends the resulting actions to `out`.
     pub(crate) fn hear(&mut self, now: Time, signal: Signal, out: &mut Vec<Consequence>) {
         match signal {
             Signal::Pulse(pulse) => self.hear_pulse(now, pulse, out),
             Signal::Rest(group, listing) => {
-                // A roll is in ascending order. What else comes meanwhile is dropped at its end, and the next pulse shows that.
+                // A full resync is in ascending order. A record that interleaves with it may be dropped, which the next host heartbeat
+                // detects.
                 while let Some(passed) =
                     self.unnamed.as_mut().and_then(|all| all.pop_if(|next| *next <= group))
                 {
@@ -202,7 +214,7 @@ impl Link {
     }
 
     fn hear_pulse(&mut self, now: Time, pulse: Pulse, out: &mut Vec<Consequence>) {
-        // A roll ends before the next pulse, unless its end was lost.
+        // A full resync ends before the next host heartbeat, unless its end was lost.
         (self.received, self.heard_at, self.unnamed) = (pulse.number, now, None);
         let was_silent = self.trust == Trust::Silent;
         let mut vouches = pulse.digest == self.followed.digest;
@@ -219,7 +231,7 @@ impl Link {
         if self.echoed < pulse.echo && pulse.echo <= self.sent {
             (self.echoed, self.answered_at) = (pulse.echo, Some(now));
         }
-        // A request that left before the last roll could have arrived is served by that one.
+        // Ignore a request that was sent before the last full resync could arrive, because that resync serves it.
         let rolls = pulse.wants_roll && (self.rolled..=self.sent).contains(&pulse.echo);
         if rolls {
             let list = self.led.groups.iter().map(|(group, listing)| Signal::Rest(*group, listing.clone()));
@@ -228,13 +240,13 @@ impl Link {
             );
             self.rolled = self.sent + 1;
         }
-        // A host that has just started need not wait for the next pulses.
+        // Respond at once, so that a host which has just started does not wait for the next interval.
         if rolls || was_silent {
             out.push(Consequence::Send(self.pulse()));
         }
     }
 
-    /// Notices silence. `timeout` is the shortest election timeout.
+    /// Checks the link's timeouts. `timeout` is `election_timeout_min`.
     pub(crate) fn pass(&mut self, now: Time, timeout: Duration, out: &mut Vec<Consequence>) {
         let mut is_silent = now.since(self.heard_at) >= timeout;
         is_silent &= !mutated("host/silence-unnoticed");
@@ -244,7 +256,7 @@ impl Link {
             && self.trust == Trust::Vouched
             && now.since(self.vouched_at) >= timeout / 2
         {
-            // Early enough for the leaders to be woken before any election.
+            // Half the timeout leaves time to wake the leaders before any election.
             self.set_trust(Trust::Doubted, out);
         }
         if self.answered_at.take_if(|at| now.since(*at) >= timeout).is_some() {

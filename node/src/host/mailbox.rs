@@ -1,4 +1,4 @@
-//! [`Mailbox`]: what has come for one group, and what its host wants of it.
+//! [`Mailbox`]: the incoming transport events of a group, and the notices from its host.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
@@ -10,35 +10,37 @@ use consensus_api::{Generation, GroupId, NodeId, Time, TransportEvent};
 
 use crate::lock::lock;
 
-/// Bytes of frames in one mailbox, and in all of a host. More are dropped, so a group that takes none stops no other.
+/// Maximum bytes of frames in a mailbox. Further frames are dropped, so a stalled group does not block other groups.
 const BYTES_MAX: usize = 64 << 20;
+/// Maximum bytes of frames in all mailboxes of a host.
 const ALL_BYTES_MAX: usize = 512 << 20;
-/// A mailbox takes this much whatever the others hold.
+/// Bytes that a mailbox accepts even if the host's limit is reached.
 const BYTES_MIN: usize = 4 << 10;
-/// A head keeps its whole bundle in memory, which no limit counts. So the heads behind so many are copied.
+/// Queue length from which frame heads are copied. An uncopied head keeps its whole bundle in memory, which no limit counts.
 const SLICES_MAX: usize = 8;
 
-/// One table, whereas the nodes of a tree would each lie in another page.
+/// The mailboxes of a host. A hash map has better locality than a tree, whose nodes would lie in different pages.
 pub(crate) type Mailboxes = HashMap<GroupId, Arc<Mailbox>>;
 
-/// By ascending group: a simulation needs the same order in every run.
+/// Returns the mailboxes in ascending group order. A simulation needs the same order in every run.
 pub(crate) fn in_order(mailboxes: &Mailboxes) -> impl Iterator<Item = (GroupId, &Mailbox)> {
     let mut all: Vec<_> = mailboxes.iter().map(|(group, mailbox)| (*group, &**mailbox)).collect();
     all.sort_unstable_by_key(|(group, _)| *group);
     all.into_iter()
 }
 
-/// What a host wants of a replica, as bits.
+/// A bit set of requests from a host to a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Notices(u8);
 
 impl Notices {
-    /// What its rest depends on has changed.
+    /// Check quiescence again, because a record or the link state has changed.
     pub(crate) const CHECK: Self = Self(1);
-    /// A member needs heartbeats.
+    /// Resume heartbeats, because a member needs them.
     pub(crate) const WAKE: Self = Self(2);
-    /// The shared log needs the room of its entries.
+    /// Compact the log, because the shared log needs the space.
     pub(crate) const COMPACT: Self = Self(4);
+    /// Shut down.
     pub(crate) const STOP: Self = Self(8);
 
     pub(crate) const fn has(self, other: Self) -> bool {
@@ -46,26 +48,28 @@ impl Notices {
     }
 }
 
+/// The queue of transport events and the pending notices of a group or a channel.
 #[derive(Default, Debug)]
 pub(crate) struct Mailbox {
     mail: Mutex<Mail>,
     notices: AtomicU8,
 }
 
+/// The part of a [`Mailbox`] that its mutex guards.
 #[derive(Default, Debug)]
 struct Mail {
     arrivals: VecDeque<TransportEvent>,
     bytes: usize,
     waker: Option<Waker>,
-    /// It has been woken since it last found the mailbox empty.
+    /// Whether the receiver has been woken since it last found the queue empty.
     is_woken: bool,
-    /// The leader that has ceased to list the group, and when it was last vouched for.
+    /// The leader that has removed the group's quiescence record, and the time at which that leader was last confirmed.
     unlisted: Option<(NodeId, Time)>,
-    /// The generation in which the replica rests.
+    /// The generation in which the replica is quiescent.
     resting: Option<Generation>,
-    /// It belongs to a replica, and not to a channel.
+    /// Whether the mailbox belongs to a replica, and not to a channel.
     is_of_a_replica: bool,
-    /// The host's task is going to wake the replica.
+    /// Whether the group is in the wake queue of the host's task.
     is_queued: bool,
 }
 
@@ -75,8 +79,8 @@ fn cost(arrival: &TransportEvent) -> usize {
 }
 
 impl Mailbox {
-    /// Queues an arrival, if there is room. A replica that rests has nothing under way, and needs no news of connections. `all_bytes` counts
-    /// for the whole host.
+    /// Queues a transport event, unless the limits are exceeded. Drops connection events for a quiescent replica, which has nothing in
+    /// flight. `all_bytes` counts the bytes in all mailboxes of the host.
     pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
         let (mut mail, bytes) = (lock(&self.mail), cost(&arrival));
         let has_room = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
@@ -114,12 +118,12 @@ impl Mailbox {
         lock(&self.mail).arrivals.shrink_to_fit();
     }
 
-    /// Drops all arrivals, and returns their bytes.
+    /// Drops all queued events, and returns their size in bytes.
     pub(crate) fn clear(&self) -> usize {
         std::mem::take(&mut *lock(&self.mail)).bytes
     }
 
-    /// The replica finds the notices with its next round. It is not woken for them.
+    /// Sets notices for the replica's next round, without waking the replica.
     pub(crate) fn leave(&self, notices: Notices) {
         self.notices.fetch_or(notices.0, Ordering::AcqRel);
     }
@@ -128,11 +132,12 @@ impl Mailbox {
         lock(&self.mail).waker.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// Returns whether the replica is not waiting for its turn already.
+    /// Marks the group as queued for a wake-up. Returns `false` if it was already queued.
     pub(crate) fn queue_for_waking(&self) -> bool {
         !std::mem::replace(&mut lock(&self.mail).is_queued, true)
     }
 
+    /// Wakes a group that was queued for a wake-up.
     pub(crate) fn wake_in_turn(&self) {
         lock(&self.mail).is_queued = false;
         self.wake();
@@ -148,7 +153,7 @@ impl Mailbox {
 
     pub(crate) fn take_notices(&self) -> Notices {
         match self.notices.load(Ordering::Relaxed) {
-            0 => Notices(0), // nearly always
+            0 => Notices(0), // the common case
             _ => Notices(self.notices.swap(0, Ordering::AcqRel)),
         }
     }

@@ -1,4 +1,4 @@
-//! [`Host`]: many groups in one process, on one transport, one storage, one clock and one pool of threads.
+//! [`Host`]: runs many groups in one process, with a shared transport, storage, clock and thread pool.
 
 pub(crate) mod bundle;
 pub(crate) mod channel;
@@ -34,24 +34,24 @@ use crate::lock::lock;
 use replica::NodeConfig;
 use replica::{RUNTIME_GONE, SHUT_DOWN};
 
-/// A process that is a member of many groups. [`Host::builder`] begins one, and [`group`](Self::group) starts its replicas.
+/// A process that is a member of many groups. [`Host::builder`] starts a host, and [`group`](Self::group) starts its replicas.
 ///
-/// Each replica is a [`Node`](crate::Node) with all that a node can do. They share the host's connections, the syncs of its log, its threads
-/// and its budgets. Idle groups rest: they send nothing, and keep little memory. `E` is the engine of all groups, and `D` the second
-/// parameter of their nodes.
+/// Each replica is a full [`Node`](crate::Node). The replicas share the host's connections, log syncs, threads and budgets. An idle group
+/// quiesces: it sends no messages, and frees its buffers. `E` is the engine of all groups. `D` is the second type parameter of their nodes.
 ///
-/// A clone is another handle. The host ends with [`shutdown`](Self::shutdown), or when its handles and all its groups are gone.
+/// A clone is another handle to the same host. The host ends at [`shutdown`](Self::shutdown), or once all its handles are dropped and all
+/// its groups have stopped.
 pub struct Host<D = (), E = D> {
     pub(crate) shared: Arc<Shared>,
     pub(crate) engines: PhantomData<fn() -> (D, E)>,
 }
 
-/// What the handles of a host share.
+/// The state that all handles of a host share.
 pub(crate) struct Shared {
     pub(crate) cluster: ClusterName,
     pub(crate) state: Arc<HostState>,
     pub(crate) group_config: NodeConfig,
-    /// Set in a simulation.
+    /// The source of the groups' seeds, in a simulation.
     pub(crate) simulation: Option<Mutex<Prng>>,
     pub(crate) interned: Arc<Interned>,
     pub(crate) runtime: Handle,
@@ -66,21 +66,21 @@ impl Drop for Shared {
     }
 }
 
-/// The state of a host a moment ago.
+/// The recent state of a host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct HostStatus {
-    /// The replicas that run here.
+    /// Number of replicas that run on this host.
     pub groups: usize,
-    /// Those that lead their group.
+    /// Number of replicas that lead their group.
     pub leading: usize,
-    /// Those that rest.
+    /// Number of quiescent replicas.
     pub resting: usize,
     /// The transport's connections to the other hosts.
     pub connections: Vec<PeerConnection>,
-    /// What an operator should know of storage and transport, the newest last. Each group has notes of its own.
+    /// Warnings about the storage and the transport, with the newest last. Each group also has its own warnings.
     pub notes: Vec<String>,
-    /// Why the host no longer runs, or is about to end.
+    /// The cause of the host's stop. It is set as soon as the host begins to stop.
     pub stopped: Option<Arc<str>>,
 }
 
@@ -89,27 +89,27 @@ impl<D, E> Host<D, E> {
         &self.shared.state.exchange
     }
 
-    /// The id of this process in all its groups.
+    /// Returns the node ID of this process, which is the same in all its groups.
     pub fn id(&self) -> NodeId {
         self.exchange().settings.node
     }
 
-    /// The name of its cluster.
+    /// Returns the name of the cluster.
     pub fn cluster(&self) -> &ClusterName {
         &self.shared.cluster
     }
 
-    /// The clock of all its groups.
+    /// Returns the clock that all groups use.
     pub fn clock(&self) -> Arc<dyn Clock> {
         self.exchange().clock.clone()
     }
 
-    /// The groups that have a log here, whether or not they run, in ascending order. After a restart these are the ones to start.
+    /// Returns the groups that have a log on this host, running or not, in ascending order. Start these groups after a restart.
     pub fn groups(&self) -> Vec<GroupId> {
         lock(&self.shared.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
     }
 
-    /// Its state.
+    /// Returns the host's status.
     pub fn status(&self) -> HostStatus {
         let Exchange { counts, stopped, .. } = &**self.exchange();
         HostStatus {
@@ -122,16 +122,16 @@ impl<D, E> Host<D, E> {
         }
     }
 
-    /// The generation, and so the leader, under which the replica of this group rests. `None` if it is awake, or does not run here.
+    /// Returns the generation in which the replica of `group` is quiescent, which also identifies the leader. Returns `None` if the replica
+    /// is awake or does not run on this host.
     pub fn resting(&self, group: impl Into<GroupId>) -> Option<Generation> {
         lock(&self.exchange().mailboxes).get(&group.into())?.resting()
     }
 
-    /// Tells the transport where another host is: one that is new, or has moved. If group 0 runs here, its membership does that for its
-    /// members.
+    /// Sets the address of a host that is new or has moved. If group 0 runs on this host, its membership sets the addresses of its members.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the transport cannot dial such an address.
+    /// [`Error::Refused`] if the address is invalid for the transport.
     pub fn set_address(&self, node: impl Into<NodeId>, address: &str) -> Result<(), Error> {
         let node = node.into();
         let set = self.exchange().with_transport(|transport| {
@@ -140,13 +140,13 @@ impl<D, E> Host<D, E> {
         set.ok_or_else(|| self.stopped())?.map_err(|error| Error::Refused { reason: error.to_string() })
     }
 
-    /// Stops the replica of this group, if it runs, and removes its log and its snapshots from this host for good. [Remove](crate::Node::remove)
-    /// the member from its group first, unless the whole group is to go: a replica that is started here afterwards has a new log, which the
-    /// others refuse until it is added again.
+    /// Stops the replica of `group` if it runs, and permanently deletes its log and its snapshots on this host.
+    /// [Remove](crate::Node::remove) the member from its group first, unless the whole group is being deleted. A replica that is started
+    /// here afterwards has a new log, which the other members reject until it is added again.
     ///
     /// # Errors
-    /// [`Error::Refused`] for group 0, whose log goes only with the storage, and for the number of a channel. [`Error::Stopped`] if the host
-    /// has stopped; [`Error::OutcomeUnknown`] if its storage fails meanwhile.
+    /// [`Error::Refused`] for group 0, whose log is deleted only with the storage, and for the number of a channel. [`Error::Stopped`] if
+    /// the host has stopped. [`Error::OutcomeUnknown`] if the storage fails meanwhile.
     pub async fn remove(&self, group: impl Into<GroupId>) -> Result<(), Error> {
         let (group, exchange) = (group.into(), self.exchange());
         if group == GroupId::ZERO {
@@ -154,7 +154,7 @@ impl<D, E> Host<D, E> {
                 reason: "the log of group 0 is removed only with the host's storage".to_owned(),
             });
         }
-        // The claim keeps the group from being started meanwhile.
+        // The registration prevents the group from being started meanwhile.
         let claim = loop {
             let mut departure = pin!(exchange.departures.notified());
             departure.as_mut().enable();
@@ -180,17 +180,17 @@ impl<D, E> Host<D, E> {
         })
     }
 
-    /// Shuts all groups down, each as [`Node::shutdown`](crate::Node::shutdown) does, and closes transport and storage. Afterwards the
-    /// folder may be opened again.
+    /// Shuts down all groups like [`Node::shutdown`](crate::Node::shutdown), and closes the transport and the storage. Afterwards the data
+    /// directory can be opened again.
     pub async fn shutdown(&self) {
         self.shared.state.stop(SHUT_DOWN);
         self.ended().await;
     }
 
-    /// Runs until `stop` is ready, and then shuts down; or until the host fails.
+    /// Waits until `stop` completes, and then shuts the host down. Returns early if the host fails.
     ///
     /// # Errors
-    /// [`Error::Stopped`] with the cause, if the host ended before `stop` was ready.
+    /// [`Error::Stopped`] with the cause, if the host ended before `stop` completed.
     pub async fn run_until(&self, stop: impl Future) -> Result<(), Error> {
         if let Either::Right(_) = select(pin!(stop), pin!(self.ended())).await {
             return Err(self.stopped());

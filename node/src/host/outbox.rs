@@ -1,4 +1,4 @@
-//! [`Outbox`]: the bundles on their way to one peer.
+//! [`Outbox`]: builds and queues the bundles for one peer.
 
 use std::collections::VecDeque;
 
@@ -9,24 +9,25 @@ use crate::host::bundle::{self, OVERHEAD_BYTES};
 use crate::host::link::Signal;
 
 const LANES: [Lane; 3] = [Lane::Control, Lane::Data, Lane::Bulk];
-/// A bundle is closed at about this size.
+/// Target size of a bundle in bytes.
 const BUNDLE_BYTES: usize = 30 << 10;
-/// A larger body is not copied.
+/// Maximum size in bytes of a frame body that is copied into a bundle.
 const COPIED_BYTES_MAX: usize = 4 << 10;
-/// No signal is longer.
+/// Maximum size of an encoded signal in bytes.
 const SIGNAL_BYTES_MAX: usize = 40 + bundle::HEARTBEAT_BYTES_MAX;
-/// What may wait in a lane while the transport takes nothing. An empty lane takes any frame.
+/// Maximum bytes that a lane queues while the transport is full. An empty lane accepts any frame.
 const LANE_BYTES_MAX: usize = 32 << 20;
 
-/// What groups send to a peer gathers here until the host's task has its turn.
+/// Collects the frames of all groups for a peer, until the host's task flushes them.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     lanes: [Bundles; 3],
     bundle_bytes_max: usize,
-    /// The transport drops what it is given for this peer.
+    /// Whether the transport currently drops frames for this peer.
     pub(crate) is_unreachable: bool,
 }
 
+/// The bundles of 1 lane: the finished bundles, and the bundle that is being filled.
 #[derive(Default, Debug)]
 struct Bundles {
     closed: VecDeque<Frame>,
@@ -35,7 +36,7 @@ struct Bundles {
 }
 
 impl Bundles {
-    /// The open bundle, with room for so many more bytes, unless it is new.
+    /// Returns the open bundle. Starts a new bundle first if `bytes` more would exceed `bytes_max`.
     fn with_room(&mut self, bytes: usize, bytes_max: usize) -> &mut BytesMut {
         if self.open.len() + bytes > bytes_max {
             self.close(Bytes::new());
@@ -48,7 +49,7 @@ impl Bundles {
 
     fn close(&mut self, body: Bytes) {
         if !self.open.is_empty() {
-            // A copy of the exact size, so that the buffer is used again.
+            // Copy to an exact-size allocation, so that the buffer is reused.
             let bundle = Frame { head: Bytes::copy_from_slice(&self.open), body };
             self.open.clear();
             self.closed_bytes += bundle.len();
@@ -67,7 +68,7 @@ impl Outbox {
     }
 
     pub(crate) fn push(&mut self, group: GroupId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        // Control frames find out whether the peer is back.
+        // Control frames are still sent, because they detect that the peer is reachable again.
         if self.is_unreachable && lane != Lane::Control {
             return Err(SendError::Unreachable);
         }
@@ -85,16 +86,16 @@ impl Outbox {
         Ok(())
     }
 
-    /// A signal that finds no room is lost, which the next pulses show.
+    /// Queues a signal. If the lane is full the signal is dropped, which later host heartbeats detect.
     pub(crate) fn signal(&mut self, signal: &Signal) {
         let bundles = &mut self.lanes[Lane::Control as usize];
-        // A roll of all groups fits.
+        // The limit is large enough for a full resync of all groups.
         if bundles.closed_bytes < 4 * LANE_BYTES_MAX {
             bundle::put_signal(signal, bundles.with_room(SIGNAL_BYTES_MAX, self.bundle_bytes_max));
         }
     }
 
-    /// Hands the bundles to the transport. Returns whether some have to wait, because its queue is full.
+    /// Passes the bundles to the transport. Returns whether bundles remain because the transport's queue is full.
     pub(crate) fn flush(&mut self, mut send: impl FnMut(Lane, Frame) -> Result<(), SendError>) -> bool {
         let mut waits = false;
         for (lane, bundles) in LANES.into_iter().zip(&mut self.lanes) {

@@ -1,4 +1,4 @@
-//! [`Post`]: the transport of one group of a host. [`Claim`]: its hold on the group's number.
+//! [`GroupTransport`]: the transport of one group on a host. [`GroupRegistration`]: the reservation of the group's ID.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::host::link::GROUPS_MAX;
 use crate::host::mailbox::Mailbox;
 use crate::lock::lock;
 
-/// Group 0 uses the host's transport as a node by itself does, and says where peers are. Other groups send in bundles.
+/// The transport of a group. Group 0 uses the host's transport directly, like a plain node, and manages the peer addresses. Other groups
+/// send bundles.
 #[derive(Clone)]
 pub(crate) struct Post {
     pub(crate) exchange: Arc<Exchange>,
@@ -24,11 +25,12 @@ pub(crate) struct Post {
     pub(crate) group: GroupId,
 }
 
-/// While it exists, frames for its group go to its mailbox, and no other replica of the group starts on this host.
+/// The reservation of a group ID on a host. While it exists, the group's frames go to its mailbox, and no other replica of the group can
+/// start.
 pub(crate) struct Claim(pub(crate) Post);
 
 impl Claim {
-    /// The error is the rest of a sentence about the group.
+    /// Registers `mailbox` for `group`. The error message continues a sentence that begins with the group.
     pub(crate) fn new(exchange: &Arc<Exchange>, group: GroupId, mailbox: Mailbox) -> Result<Self, String> {
         let mut mailboxes = lock(&exchange.mailboxes);
         if let Some(cause) = exchange.stopped.get() {
@@ -59,7 +61,7 @@ impl Drop for Claim {
 }
 
 impl Post {
-    /// Calls the transport, if this is group 0.
+    /// Calls the host's transport if this is group 0. Otherwise returns the default value.
     fn of_first<T: Default>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> T {
         (self.group == GroupId::ZERO)
             .then(|| self.exchange.with_transport(call))
@@ -98,7 +100,7 @@ impl Transport for Post {
         self.exchange.settings.frame_bytes_max.saturating_sub(overhead)
     }
 
-    /// Another group than 0 may have an old address in its log. So that counts only for a peer without one.
+    /// Sets a peer's address. An address from a group other than 0 may be stale, so it is only a suggestion if the peer has an address.
     fn set_address(&self, node: NodeId, address: &str) {
         if let Some(peer) =
             lock(&self.exchange.peers).by_node.get_mut(&node).filter(|_| self.group == GroupId::ZERO)
@@ -130,7 +132,7 @@ impl Transport for Post {
         self.of_first(|transport| transport.advertised_address())
     }
 
-    /// The host's task does that later, if other groups still use the peer.
+    /// Removes a peer, if this is group 0. If other groups use the peer, the host's task removes it once they have stopped using it.
     fn forget(&self, node: NodeId) {
         if self.group == GroupId::ZERO {
             match lock(&self.exchange.peers).by_node.get_mut(&node) {

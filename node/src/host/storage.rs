@@ -1,4 +1,4 @@
-//! A host's storage without its type, so that [`Host`](crate::Host) has no parameter for it.
+//! Type erasure for a host's storage, so that [`Host`](crate::Host) needs no type parameter for it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,18 +10,20 @@ use consensus_api::{
     LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
+/// A group storage of any type.
 pub(crate) type AnyStorage = Box<dyn GroupStorage<Log = AnyLog>>;
 
-/// Wraps a storage, a log or a reader.
+/// Adapts a storage or a reader to its type-erased interface.
 pub(crate) struct Erased<T>(pub(crate) T);
 
-/// The log of a group.
+/// The log of a group, of any type.
 pub(crate) struct AnyLog(Box<dyn LogStorage<Reader = AnyReader>>);
 
+/// A log reader of any type.
 #[derive(Clone)]
 pub(crate) struct AnyReader(Arc<dyn Read>);
 
-/// A [`LogReader`] that need not be cloned.
+/// A dyn-compatible [`LogReader`], without the `Clone` bound.
 #[async_trait]
 trait Read: Send + Sync {
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
@@ -41,7 +43,7 @@ impl LogReader for AnyReader {
     }
 }
 
-/// The methods of a log that only pass the call on to the field.
+/// Implements the methods of [`LogStorage`] that delegate to `$field`.
 macro_rules! passed_on {
     ($field:tt) => {
         type Reader = AnyReader;
@@ -68,7 +70,7 @@ macro_rules! passed_on {
     };
 }
 
-/// A log of the host's engine.
+/// A group's log that reports the host's engine as its engine.
 struct OfEngine<L> {
     log: L,
     engine: EngineName,

@@ -1,4 +1,4 @@
-//! [`Task`]: the one task of a host. It sorts what arrives into mailboxes, drives the storage, sends the bundles, and keeps the pulses going.
+//! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage, sends bundles, and sends host heartbeats.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,26 +21,29 @@ use crate::timer::DriverTimer;
 use replica::RUNTIME_GONE;
 use replica::panic_message;
 
-/// The most arrivals in one turn.
+/// Maximum number of transport events per poll.
 const ARRIVALS_MAX: usize = 256;
-/// So many groups are woken at once for a notice, and the next ones a step later. When a host dies, thousands wake; those with work must
-/// not queue behind them.
+/// Maximum number of groups that are woken for a notice per [`WAKE_INTERVAL`]. When a host fails, thousands of groups wake, and groups with
+/// client requests must not queue behind them.
 const WOKEN_MAX: usize = 32;
+/// Interval between batches of wake-ups.
 const STEP: Duration = Duration::from_millis(1);
-/// A peer that group 0 has removed is forgotten when no other group has sent to it for so many election timeouts.
+/// Time after which a peer that group 0 has removed is forgotten if no other group uses it, in multiples of `election_timeout_max`.
 const UNUSED_TIMEOUTS: u32 = 10;
 
+/// The state of a host's task.
 pub(crate) struct Task {
     state: Arc<HostState>,
     timer: DriverTimer,
     pulse_at: Time,
-    /// The groups that are yet to be woken for a notice, and when the next ones are.
+    /// The groups that have a notice and are yet to be woken.
     sleepers: VecDeque<GroupId>,
+    /// The earliest time of the next batch of wake-ups.
     wake_at: Time,
-    /// The last turn has left the outboxes and the log's queue to fill.
+    /// Whether the last poll deferred the flush of the outboxes and the storage.
     has_waited: bool,
     has_stopped_all: bool,
-    /// Buffers.
+    /// A reused buffer.
     arrivals: Vec<TransportEvent>,
     consequences: Vec<Consequence>,
     _running: watch::Sender<()>,
@@ -73,7 +76,7 @@ impl Task {
             in_order(&lock(&exchange.mailboxes)).for_each(|(_, mailbox)| mailbox.wake());
             poll_fn(|cx| state.poll_end(cx)).await;
         }
-        // Closing a log waits for a sync.
+        // Closing a log blocks on a sync, so do it on the pool.
         let (closed, closing) = oneshot::channel::<()>();
         let parts = (lock(&exchange.transport).take(), lock(&state.storage).take());
         exchange.pools.machines.run(move || drop((parts, closed)));
@@ -85,7 +88,7 @@ impl Task {
         let exchange = &*state.exchange;
         self.timer.wakes(cx.waker());
         if state.poll_end(cx).is_ready() {
-            // The last words of the groups.
+            // Send the last frames of the groups.
             self.flush(false);
             return Poll::Ready(());
         }
@@ -105,7 +108,7 @@ impl Task {
         if exchange.stopped.get().is_some() {
             self.stop_all();
         }
-        // Groups that were woken together send and write together, if this task lets them run first.
+        // Yield once before flushing, so that groups which were woken together share their bundles and their sync.
         let (is_blocked, waits) = self.flush(!self.has_waited && exchange.counts.awake() > 1);
         self.has_waited = waits;
         if !waits {
@@ -124,7 +127,7 @@ impl Task {
         Poll::Pending
     }
 
-    /// Puts what has arrived into the mailboxes.
+    /// Routes the received transport events to the mailboxes.
     fn sort(&mut self, now: Time) {
         if self.arrivals.is_empty() {
             return;
@@ -152,12 +155,14 @@ impl Task {
         self.arrivals = arrivals;
     }
 
-    /// Whether this peer answers pulses. A member on a host that does not gets heartbeats for as long as it sends anything.
+    /// Returns whether `peer` echoes host heartbeats. If it does not, each of its frames wakes the receiving group, which then keeps
+    /// sending its own heartbeats.
     fn answers(&self, peer: NodeId) -> bool {
         lock(&self.state.exchange.peers).link(peer).is_some_and(|link| link.answered_at.is_some())
     }
 
-    /// Tells the groups other than 0 that a peer is unreachable, or connected. If it pulses, they learn the latter once it vouches.
+    /// Passes a connection event to the groups other than 0. With host heartbeats on, groups get `Connected` only after the peer's
+    /// quiescence records are confirmed.
     fn tell_of_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let exchange = &self.state.exchange;
         let (mut peers, is_lost) = (lock(&exchange.peers), matches!(arrival, TransportEvent::Unreachable(_)));
@@ -177,19 +182,21 @@ impl Task {
         }
     }
 
+    /// Delivers an event to all groups other than 0.
     fn tell_others(&self, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let bytes = &self.state.exchange.counts.mail_bytes;
         let others = in_order(mailboxes).filter(|(group, _)| *group != GroupId::ZERO);
         others.for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
     }
 
+    /// Delivers the frames of a bundle to their groups, and handles its signals.
     fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
         let state = self.state.clone();
         let (exchange, mut answers) = (&state.exchange, self.answers(from));
         answers |= mutated("host/rests-towards-anybody");
         for item in Items::of(bundle) {
             match item {
-                // Frames for a group that does not run here are lost, which engines are safe under.
+                // Frames for a group that does not run here are dropped. Engines tolerate lost frames.
                 Ok(Item::Frame(group, frame)) => {
                     let Some(mailbox) = mailboxes.get(&group) else { continue };
                     if !answers {
@@ -206,6 +213,7 @@ impl Task {
         }
     }
 
+    /// Passes a signal to the link with `from`, and executes the link's actions.
     fn hear(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
         let mut peers = lock(&self.state.exchange.peers);
         if peers.link(from).is_none() {
@@ -214,7 +222,7 @@ impl Task {
         if let Some(peer) = peers.by_node.get_mut(&from) {
             peer.link.hear(now, signal, &mut self.consequences);
         }
-        // Under the same lock, so that no change of the list gets into a roll.
+        // Hold the lock while sending, so that no record change is interleaved with a full resync.
         for consequence in &self.consequences {
             if let Consequence::Send(signal) = consequence {
                 peers.signal(from, signal);
@@ -224,11 +232,12 @@ impl Task {
         self.draw_consequences(from, mailboxes);
     }
 
+    /// Executes the buffered actions of the link with `peer`.
     fn draw_consequences(&mut self, peer: NodeId, mailboxes: &Mailboxes) {
         let mut consequences = std::mem::take(&mut self.consequences);
         for consequence in consequences.drain(..) {
             match consequence {
-                Consequence::Send(_) => {} // sent at once
+                Consequence::Send(_) => {} // already sent
                 Consequence::Check(group) => self.notify(group, Notices::CHECK, mailboxes),
                 Consequence::Wake(group) => self.notify(group, Notices::WAKE, mailboxes),
                 Consequence::Unlisted(group, vouched_at) => {
@@ -251,7 +260,7 @@ impl Task {
         self.consequences = consequences;
     }
 
-    /// Leaves a notice for a group, which is woken in its turn.
+    /// Sets a notice for a group, and queues the group for a wake-up.
     fn notify(&mut self, group: GroupId, notices: Notices, mailboxes: &Mailboxes) {
         if let Some(mailbox) = mailboxes.get(&group) {
             mailbox.leave(notices);
@@ -261,6 +270,7 @@ impl Task {
         }
     }
 
+    /// Wakes the next batch of queued groups, if it is due.
     fn wake_sleepers(&mut self, now: Time) {
         if self.sleepers.is_empty() || now < self.wake_at {
             return;
@@ -271,7 +281,8 @@ impl Task {
         next.filter_map(|group| mailboxes.get(&group)).for_each(|mailbox| mailbox.wake_in_turn());
     }
 
-    /// Sends each peer a pulse, and notices which are silent; but not while their pulses may be among arrivals that wait.
+    /// Sends a host heartbeat to each peer, and removes unused peers. Also checks the links' timeouts, unless `has_backlog` says that host
+    /// heartbeats may be waiting in the transport.
     fn pulse(&mut self, now: Time, has_backlog: bool) {
         let state = self.state.clone();
         let (exchange, timing) = (&state.exchange, state.exchange.settings.timing);
@@ -304,7 +315,8 @@ impl Task {
         }
     }
 
-    /// Hands the bundles to the transport, unless they `may_wait` for a turn. Returns whether it refused some for now, and whether they wait.
+    /// Passes the bundles to the transport, unless `may_wait` defers that to the next poll. Returns whether the transport is full, and
+    /// whether the flush was deferred.
     fn flush(&self, may_wait: bool) -> (bool, bool) {
         let exchange = &self.state.exchange;
         let mut peers = lock(&exchange.peers);
@@ -321,6 +333,7 @@ impl Task {
         (peers.has_mail, false)
     }
 
+    /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
         let (state, mut overdue) = (self.state.clone(), Vec::new());
         let worked = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
@@ -344,7 +357,7 @@ impl Task {
 }
 
 impl Drop for Task {
-    /// Also if its runtime is gone: a handle that is kept must not keep the folder locked.
+    /// Closes the storage even if the runtime was dropped. A remaining handle must not keep the data directory locked.
     fn drop(&mut self) {
         let exchange = &self.state.exchange;
         self.state.stop(RUNTIME_GONE);

@@ -1,11 +1,12 @@
-//! [`Tenancy`]: a replica's part in its host. It decides when the replica rests.
+//! [`HostedGroup`]: connects a replica with its host, and decides when the replica quiesces.
 //!
-//! * A **leader** rests once it has been idle for a while, for as long as it stays idle and the hosts of a quorum answer pulses. It lists
-//!   the group with the hosts of all members, dead or alive.
-//! * A **follower** rests while it is idle, is where the listing says, and pulses vouch for it. If it is not, it asks the leader to wake.
+//! * A **leader** quiesces after it has been idle for a while. It stays quiescent while it is idle and the hosts of a quorum echo host
+//!   heartbeats. It sends a quiescence record to the hosts of all members, reachable or not.
+//! * A **follower** is quiescent while it is idle, its state matches the quiescence record, and host heartbeats confirm that record. If its
+//!   state does not match, it asks the leader to wake.
 //!
-//! Safety does not depend on any of this. A replica that rests only gets no ticks, as if its process stood still, and pulses only delay
-//! elections.
+//! Safety does not depend on quiescence. A quiescent replica merely gets no ticks, as if its process were paused, and host heartbeats only
+//! delay elections.
 
 mod listings;
 
@@ -26,25 +27,27 @@ use replica::Activity;
 use replica::Replica;
 use replica::SHUT_DOWN;
 
+/// The quiescence state of a replica on a host.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Tenancy {
     claim: Claim,
-    /// When this leader last had something to do.
+    /// The last time at which this leader had work.
     active_at: Time,
-    /// What another host has listed.
+    /// The position in the newest quiescence record from another host.
     listed: Option<Listed>,
-    /// When to ask that host to wake the leader.
+    /// The time at which to ask that host to wake the leader.
     wake_at: Time,
-    /// The replica has become quiescent, and the driver has not freed its buffers yet.
+    /// Whether the replica has become quiescent, and the driver has not freed its buffers yet.
     has_quiesced: bool,
-    /// How many replicas were awake when this one got its part of the budgets.
+    /// Number of awake replicas at the time when this replica's part of the budgets was computed.
     shared_by: u32,
-    /// This host has listed the group.
+    /// Whether this host has published a quiescence record for the group.
     lists: bool,
-    /// As the host has counted it.
+    /// Whether the host's counters include this replica as a leader.
     leads: bool,
+    /// Whether the host's counters include this replica as quiescent.
     rests: bool,
-    /// It is the first to ask for votes after a start, and has not yet.
+    /// Whether this replica is the group's preferred first candidate, and has not started its election yet.
     hastens: bool,
 }
 
@@ -52,7 +55,7 @@ impl Tenancy {
     pub(crate) fn new<E: Engine, P, R>(claim: Claim, replica: &mut Replica<E, P, R>) -> Self {
         let (exchange, group) = (&claim.0.exchange, claim.0.group);
         let (me, members) = (exchange.settings.node, replica.engine().membership());
-        // Each voter is the first of some groups, so that the hosts lead about as many.
+        // The first candidate rotates with the group ID, so that each host leads about the same number of groups.
         let first = members.voters().get(group.0 as usize % members.voters().len().max(1));
         let hastens = group != GroupId::ZERO && first == Some(&me);
         if group != GroupId::ZERO {
@@ -90,12 +93,13 @@ impl Tenancy {
         &self.exchange().pools
     }
 
-    /// When the replica needs another round, besides its own deadline.
+    /// Returns the time at which the group needs another round, apart from the replica's own deadline.
     pub(crate) const fn deadline(&self) -> Time {
         self.wake_at
     }
 
-    /// Before the replica gets the events of a round: tells it what the host wants and has heard. Returns whether it is to shut down.
+    /// Passes the host's notices, host heartbeats and memory limits to the replica. Call it before the events of a round. Returns whether
+    /// the replica has to shut down.
     pub(crate) fn before_events<E: Engine, P, R>(
         &mut self,
         replica: &mut Replica<E, P, R>,
@@ -133,7 +137,7 @@ impl Tenancy {
         notices.has(Notices::STOP)
     }
 
-    /// Lets the replica rest or wake. Called before it advances, so that it gets the ticks that are due, and afterwards.
+    /// Quiesces or wakes the replica. Call it before the replica advances, so that it gets the ticks that are due, and again afterwards.
     pub(crate) fn review<E: Engine, P, R>(
         &mut self,
         replica: &mut Replica<E, P, R>,
@@ -189,7 +193,7 @@ impl Tenancy {
         }
     }
 
-    /// Whether the hosts of all members are in step with this one, which so knows of any leader that rests.
+    /// Returns whether the records of all members' hosts are confirmed. If so, this host knows of any quiescent leader.
     fn reaches_all(&self, members: &Membership) -> bool {
         let Exchange { settings, peers, .. } = self.exchange();
         let peers = lock(peers);
@@ -198,7 +202,7 @@ impl Tenancy {
             || members.members().all(|member| member == settings.node || vouches(member))
     }
 
-    /// Whether the hosts of a quorum answer pulses.
+    /// Returns whether the hosts of a quorum echo host heartbeats.
     fn is_answered(&self, members: &Membership) -> bool {
         let Exchange { settings, peers, .. } = self.exchange();
         let peers = lock(peers);
@@ -216,7 +220,7 @@ impl Tenancy {
         self.claim.0.mailbox.shrink();
     }
 
-    /// The replica has stopped, though it may take a while to end.
+    /// Withdraws the quiescence record and updates the host's counters, once the replica has stopped. Closing the node may take longer.
     pub(crate) fn end(&mut self) {
         self.unlist();
         self.set_resting(None);
@@ -233,6 +237,7 @@ impl Drop for Tenancy {
     }
 }
 
+/// Increments `counter` if `is_more` is set, and decrements it otherwise.
 fn count(counter: &std::sync::atomic::AtomicUsize, is_more: bool) {
     if is_more {
         counter.fetch_add(1, Relaxed)

@@ -1,5 +1,5 @@
-//! `Meter`: what a node counts. With the feature `metrics` it goes to the facade of that name, and so to any exporter of the process;
-//! without it nothing is counted. `docs/monitoring.md` has the list.
+//! `Metrics`: the counters and gauges of a node. With the feature `metrics`, they go to the `metrics` crate, and so to the process's
+//! exporter. Without the feature, nothing is recorded. `docs/monitoring.md` lists the metrics.
 
 #[cfg(feature = "metrics")]
 mod recording;
@@ -13,7 +13,7 @@ pub(crate) use silent::Meter;
 
 use consensus_api::{EngineStatus, Index};
 
-/// The state of a node, as gauges show it.
+/// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read by the feature only"))]
 pub(crate) struct Reading {

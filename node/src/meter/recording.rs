@@ -1,4 +1,4 @@
-//! [`Meter`] with the feature `metrics`.
+//! [`Metrics`] with the feature `metrics`.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +14,7 @@ use metrics::{
 
 use crate::meter::Reading;
 
-/// Counts for one node. Every handle is looked up once, so that counting is an atomic addition.
+/// The metrics of a node. Every handle is registered once, so that counting is an atomic addition.
 pub(crate) struct Meter {
     proposals: Counter,
     proposal_bytes: Counter,
@@ -33,25 +33,25 @@ pub(crate) struct Meter {
     elections: Counter,
     leader_changes: Counter,
     is_leader: Gauge,
-    /// Under its current name, and its former one.
+    /// The term, under its current name and its former name.
     term: [Gauge; 2],
     last: Gauge,
     commit: Gauge,
     applied: Gauge,
     snapshot: Gauge,
     cached_bytes: Gauge,
-    /// When the writes that are not durable were handed over, oldest first.
+    /// The sequence number and the submission time of each write in flight, oldest first.
     under_way: VecDeque<(WriteSeq, Time)>,
     shown: Option<Reading>,
     touch_at: Time,
-    /// The labels that all counts of this node have.
+    /// The labels of all metrics of this node.
     whose: Vec<Label>,
 }
 
-/// How often each count is touched. Exporters may drop one that was not touched for a while, and then it would be gone for good.
+/// Interval at which every metric is touched. An exporter may drop an idle metric, and its handle would then stay disconnected.
 const TOUCHED_EVERY: Duration = Duration::from_secs(10);
 
-/// Each counter: its name, its unit, and what it tells.
+/// The name, the unit and the description of each counter.
 const COUNTERS: [(&str, Unit, &str); 14] = [
     ("quorate_proposals_total", Unit::Count, "Commands handed to this node."),
     ("quorate_proposal_bytes_total", Unit::Bytes, "Bytes of commands handed to this node."),
@@ -69,7 +69,7 @@ const COUNTERS: [(&str, Unit, &str); 14] = [
     ("quorate_leader_changes_total", Unit::Count, "Times this node learned of another leader."),
 ];
 
-/// Each gauge, likewise.
+/// The name, the unit and the description of each gauge.
 const GAUGES: [(&str, Unit, &str); 8] = [
     ("quorate_is_leader", Unit::Count, "1 while this node leads, else 0."),
     ("quorate_term", Unit::Count, "Highest term known; the round of the ballot with Paxos."),
@@ -94,7 +94,7 @@ fn describe() {
 }
 
 impl Meter {
-    /// Counts for this node, under its number and its cluster's name; on a host also under its group.
+    /// Registers the metrics of a node, labelled with its cluster and its ID. On a host they are also labelled with the group.
     pub(crate) fn new(identity: &Identity, group: Option<GroupId>) -> Self {
         describe();
         let mut whose = vec![
@@ -141,7 +141,7 @@ impl Meter {
         }
     }
 
-    /// Touches each count from time to time, although nothing is counted.
+    /// Touches every metric without changing it, once per [`TOUCH_INTERVAL`].
     pub(crate) fn touch(&mut self, now: Time) {
         if now < self.touch_at {
             return;
@@ -167,7 +167,7 @@ impl Meter {
         if let Some(shown) = self.shown {
             self.show(&shown);
         }
-        // A histogram cannot be touched without recording something, so it is looked up again.
+        // A histogram cannot be touched without recording a value, so register it again.
         self.write_seconds = histogram!(WRITE_SECONDS, self.whose.clone());
     }
 
@@ -180,7 +180,7 @@ impl Meter {
         self.reads.increment(1);
     }
 
-    /// A command or a read ended with this error.
+    /// Counts a command or a read that failed with `error`.
     pub(crate) fn failed(&self, error: &Error) {
         let kind = if matches!(error, Error::OutcomeUnknown { .. }) { &self.unknown } else { &self.refused };
         kind.increment(1);
@@ -191,7 +191,7 @@ impl Meter {
         self.under_way.push_back((seq, now));
     }
 
-    /// All batches up to that number are durable.
+    /// Records the latency of all writes up to `upto`, which are now durable.
     pub(crate) fn writes_ended(&mut self, upto: WriteSeq, now: Time) {
         let ended = self.under_way.partition_point(|(seq, _)| *seq <= upto);
         for (_, begin) in self.under_way.drain(..ended) {
@@ -199,13 +199,13 @@ impl Meter {
         }
     }
 
-    /// The transport took a frame.
+    /// Counts a frame that the transport accepted.
     pub(crate) fn sent(&self, lane: Lane, bytes: usize) {
         self.frames_sent[lane as usize].increment(1);
         self.bytes_sent[lane as usize].increment(bytes as u64);
     }
 
-    /// The transport did not take a frame.
+    /// Counts a frame that the transport rejected.
     pub(crate) fn dropped(&self) {
         self.frames_dropped.increment(1);
     }
@@ -215,17 +215,17 @@ impl Meter {
         self.bytes_received.increment(bytes as u64);
     }
 
-    /// A snapshot of this node's own state is durable.
+    /// Counts a durable snapshot of this node's own state.
     pub(crate) fn snapshot_taken(&self) {
         self.snapshots_taken.increment(1);
     }
 
-    /// A peer's snapshot is durable.
+    /// Counts a durable snapshot from a peer.
     pub(crate) fn snapshot_received(&self) {
         self.snapshots_received.increment(1);
     }
 
-    /// Shows the node's current state.
+    /// Sets the gauges, and counts elections and leader changes.
     #[allow(clippy::cast_precision_loss, reason = "gauges are floats; a log never holds 2^52 entries")]
     pub(crate) fn show(&mut self, now: &Reading) {
         let standing = now.standing;
@@ -247,7 +247,7 @@ impl Meter {
 }
 
 impl Drop for Meter {
-    /// A node that has ended does not lead, whatever its last reading said.
+    /// Resets the leader gauge, because a stopped node does not lead.
     fn drop(&mut self) {
         self.is_leader.set(0.0);
     }

@@ -1,10 +1,10 @@
-//! [`Meter`] without the feature `metrics`.
+//! [`Metrics`] without the feature `metrics`.
 
 use consensus_api::{Error, GroupId, Identity, Lane, Time, WriteSeq};
 
 use crate::meter::Reading;
 
-/// Counts nothing.
+/// Records nothing.
 pub(crate) struct Meter;
 
 #[allow(clippy::unused_self, reason = "the shape of the one that counts")]

@@ -1,4 +1,4 @@
-//! [`Parts`]: the parts of a node, recovered and ready, and how they are started.
+//! [`Parts`]: the recovered parts of a node, and the code that spawns its driver.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use replica::Applier;
 use replica::NodeConfig;
 use replica::Replica;
 
-/// The parts of a node. Log and snapshots are recovered, and the transport carries frames.
+/// The parts of a node after the log and the snapshot are recovered, and the transport is attached.
 pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
     pub(crate) replica: Replica<E, ProposalTicket<S::Response>, ReadTicket<S>>,
     pub(crate) applier: Applier<S>,
@@ -35,12 +35,12 @@ pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) options: NodeConfig,
     pub(crate) placement: Placement,
-    /// Snapshots are read back while they are written.
+    /// Whether snapshots of any size are verified.
     pub(crate) proofreads: bool,
 }
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> {
-    /// Starts the node, within the span that this is called in.
+    /// Spawns the node's driver in the current tracing span, and returns its handle.
     pub(crate) fn start<D>(
         self,
         hosting: Option<Hosting>,

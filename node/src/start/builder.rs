@@ -1,4 +1,4 @@
-//! [`Builder`]: puts a node together and starts it.
+//! [`Builder`]: configures and starts a node.
 
 use std::any::Any;
 use std::fmt;
@@ -24,11 +24,11 @@ use replica::{ApplyOn, NodeConfig};
 use replica::{Replica, ReplicaSetup};
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Begins a node: the cluster's name, the node's own id, the ids of all initial members (itself included), and its state machine.
-    /// Storage and transport are still to be given.
+    /// Returns a builder for a node. The arguments are the cluster's name, this node's ID, the IDs of all initial members including this
+    /// node, and the state machine. Set a storage and a transport before [`start`](Builder::start).
     ///
-    /// A new cluster begins with the state of the machine, such as a backup: give all initial members the same state. They
-    /// compare a digest of it, and store it as a snapshot before they vote. Later members receive that snapshot.
+    /// A new cluster starts with the state of `machine`, such as a restored backup, so give all initial members the same state. They
+    /// compare its digest, and store it as a snapshot before they vote. Later members receive that snapshot.
     #[doc(alias = "bootstrap")]
     pub fn builder(
         cluster: impl Into<String>,
@@ -41,15 +41,15 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-/// Placeholder for a storage that is still to be given. Starting without one does not compile.
+/// Placeholder for a storage that has not been set. Starting a builder with it does not compile.
 #[derive(Clone, Copy, Debug)]
 pub struct NoStorage;
 
-/// Placeholder for a transport that is still to be given. Starting without one does not compile.
+/// Placeholder for a transport that has not been set. Starting a builder with it does not compile.
 #[derive(Clone, Copy, Debug)]
 pub struct NoTransport;
 
-/// A node that is yet to be started. See [`Node::builder`].
+/// Configures and starts a node. See [`Node::builder`].
 #[allow(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct Builder<S, D, E, L, T> {
     cluster: String,
@@ -60,13 +60,13 @@ pub struct Builder<S, D, E, L, T> {
     transport: T,
     clock: Option<Arc<dyn Clock>>,
     options: NodeConfig,
-    /// Those of the engine that was named when they were given.
+    /// The options of the engine that was selected when they were set.
     engine_options: Option<Box<dyn Any + Send>>,
-    /// The node bootstraps no cluster, and waits to be added.
+    /// Whether the node waits to be added instead of bootstrapping a cluster.
     joins: bool,
-    /// Snapshots are read back while they are written.
+    /// Whether snapshots of any size are verified.
     proofreads: bool,
-    /// The program has not named an engine.
+    /// Whether the engine was selected by default, and not by the program.
     by_default: bool,
     /// Set for a group of a host.
     hosting: Option<Hosting>,
@@ -95,19 +95,19 @@ impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
 }
 
 impl<S, D, E, L, T> Builder<S, D, E, L, T> {
-    /// Keeps the log in this storage.
+    /// Sets the storage for the log and the snapshots.
     #[must_use]
     pub fn storage<L2>(self, storage: L2) -> Builder<S, D, E, L2, T> {
         self.with(|_, transport| (storage, transport))
     }
 
-    /// Reaches the other members through this transport.
+    /// Sets the transport to the other members.
     #[must_use]
     pub fn transport<T2>(self, transport: T2) -> Builder<S, D, E, L, T2> {
         self.with(|storage, _| (storage, transport))
     }
 
-    /// Runs this engine, whatever the default is.
+    /// Selects the engine instead of the default engine, and clears the engine options.
     #[must_use]
     pub fn engine<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.with(|storage, transport| (storage, transport));
@@ -116,7 +116,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         builder
     }
 
-    /// Runs this engine because none was named. A new log belongs to it from then on, which is logged at its start.
+    /// Selects the engine on behalf of a program that named none. When the node starts with a new log, it logs this choice, because the log
+    /// then belongs to that engine.
     #[must_use]
     pub fn engine_by_default<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.engine();
@@ -151,7 +152,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     pub(crate) fn hosted(mut self, hosting: Hosting, engine_options: Option<Box<dyn Any + Send>>) -> Self {
         self.clock = Some(hosting.claim.0.exchange.clock.clone());
         if let Some(seed) = hosting.simulation_seed {
-            // What is measured, or needs a thread, would differ from run to run.
+            // Timing-based placement and threads would make a simulation nondeterministic.
             (self.options.seed, self.proofreads) = (Some(seed), false);
             self.options.apply_on =
                 self.options.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
@@ -159,7 +160,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         Self { hosting: Some(hosting), engine_options, ..self }
     }
 
-    /// Sets the options of the engine named so far.
+    /// Sets the options of the currently selected engine.
     #[must_use]
     pub fn engine_options(mut self, options: E::Options) -> Self
     where
@@ -169,12 +170,12 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Bootstraps no cluster: the node waits until it is added to one, with [`Node::add_learner`] on any member, and votes once it is
-    /// promoted. The members given to [`Node::builder`] are then ignored.
+    /// Makes the node join an existing cluster instead of bootstrapping. The node waits until [`Node::add_learner`] is called on any
+    /// member, and votes once it is promoted. The members passed to [`Node::builder`] are ignored.
     ///
-    /// Start it like this every time: once it was added, its log lists the members. Give its transport the address of one member, or better
-    /// of several: they report the others'. While there are members of the first release, give it the addresses of all: it accepts no
-    /// connection from a node whose address it lacks.
+    /// Use `join` at every start of this node. Once it has been added, its log lists the members. Give its transport the address of at
+    /// least 1 member, and preferably several; they report the other addresses. While any member runs release 0.1.0, give it all addresses,
+    /// because a node accepts no connection from a peer whose address it lacks.
     #[must_use]
     #[doc(alias = "learner")]
     pub fn join(mut self) -> Self {
@@ -182,33 +183,33 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         self
     }
 
-    /// Uses this clock instead of the system's.
+    /// Sets the clock. The default is [`SystemClock`].
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.clock = Some(Arc::new(clock));
         self
     }
 
-    /// Reads snapshots above 8 MiB back too, also in a release build: [`StateMachine::proofread`]. That takes as much time and
-    /// memory as a restore, beside the node's work.
+    /// Verifies snapshots above 8 MiB too, also in a release build, by reading them back with [`StateMachine::proofread`]. This runs in the
+    /// background, and takes as much time and memory as a restore.
     #[must_use]
     pub fn verify_snapshots(mut self) -> Self {
         self.proofreads = true;
         self
     }
 
-    /// Sets the options of the node: see [`NodeConfig`] for each one's default and range.
+    /// Sets the options of the node. [`NodeConfig`] lists their defaults and ranges.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
         self.options = config;
         self
     }
 
-    /// Starts the node as a task of the current tokio runtime, of any kind; one with a single thread is fastest on small machines. Returns
-    /// once the log is recovered and the state machine restored; a leader may still have to be elected.
+    /// Starts the node as a task on the current tokio runtime. Any runtime works; a single-threaded runtime is fastest on small machines.
+    /// Returns once the log is recovered and the state machine is restored. A leader may not be elected yet.
     ///
     /// # Errors
-    /// [`StartError`], with what to do about it.
+    /// [`StartError`] with the problem and the remedy.
     pub fn start(self) -> Result<Node<S, D>, StartError>
     where
         S: StateMachine,
@@ -219,10 +220,10 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         E::start(self)
     }
 
-    /// The name of the engine whose log the storage holds, if it can tell.
+    /// Returns the name of the engine that wrote the storage's log, if the storage knows it.
     ///
     /// # Errors
-    /// [`StartError`] when the storage cannot be read.
+    /// [`StartError`] if the storage cannot be read.
     pub fn engine_of_log(&self) -> Result<Option<String>, StartError>
     where
         L: LogStorage,
@@ -230,6 +231,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         Ok(self.storage.engine()?)
     }
 
+    /// Recovers the log and the snapshot, and starts the node on the engine `E`.
     pub(crate) fn start_engine(self) -> Result<Node<S, D>, StartError>
     where
         S: StateMachine,
@@ -252,7 +254,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let mut identity =
             Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
-        // From here on all log lines name the node, also those of threads and tasks that begin meanwhile.
+        // All further log lines name the node, including those of the threads and tasks that start in this span.
         let group = hosting.as_ref().map(|hosting| hosting.claim.0.group.0);
         let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
         let _within = span.entered();
@@ -303,7 +305,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
 const NAME_ONE: &str = "which engine that is depends on the features that the program and all its dependencies enable; name one \
                         with `.engine::<E>()`, the same on all members";
 
-/// A state machine that persists its state itself must not be ahead of the log.
+/// Fails if a state machine that persists its own state is ahead of the log.
 pub(crate) fn check_own(node: NodeId, own: Option<Index>, last: Index) -> Result<(), StartError> {
     let Some(own) = own.filter(|own| *own > last) else { return Ok(()) };
     let problem = format!(
@@ -312,6 +314,7 @@ pub(crate) fn check_own(node: NodeId, own: Option<Index>, last: Index) -> Result
     Err(StartError::Log { node, problem })
 }
 
+/// Returns the initial membership. Fails if `members` is too long, has duplicates, or lacks `node`.
 pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membership, StartError> {
     let wrong = |problem| Err(StartError::Members { node, problem });
     let Ok(initial_members) = Membership::of_voters(members.iter().copied()) else {
@@ -328,6 +331,7 @@ pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membersh
     Ok(initial_members)
 }
 
+/// Returns a random number from the operating system.
 pub(crate) fn draw() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
         field: "seed",

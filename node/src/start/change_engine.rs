@@ -1,4 +1,4 @@
-//! [`change_engine`]: moves a cluster's data from one engine to another, through a snapshot, while no node runs.
+//! [`change_engine`]: migrates a stopped cluster to another engine through a snapshot.
 
 use std::future::poll_fn;
 
@@ -9,15 +9,15 @@ use consensus_api::{
 
 use crate::worker::block_on::{beside, block_on};
 
-/// Begins the new log of `node` for the engine `New`, with the newest snapshot in the log of `exporter`, which the engine `Old` has
-/// written. The old log is only read. Returns the last entry covered.
+/// Initializes the log `new` for the engine `New`, from the newest snapshot in the log `old` of the engine `Old`. Each log is paired with
+/// the ID of its node. The old log is only read. Returns the snapshot's last index.
 ///
-/// Entries beyond that snapshot are not taken along: see `docs/engines.md` for how to make sure that there are none. All members
-/// of the new cluster begin with the same snapshot. Members, sessions, log time and the numbers of entries continue.
+/// Entries after that snapshot are not migrated. `docs/engines.md` explains how to ensure that there are none. All members of the new
+/// cluster must start from the same snapshot. The members, the sessions, log time and the log indexes carry over.
 ///
 /// # Errors
-/// [`StartError`] when a log is another's or cannot be read or written, when there is no snapshot, when a change of members
-/// was under way, or when the new log is not empty. After an attempt that was interrupted, empty its folder first.
+/// [`StartError`] if a log belongs to another node or cannot be read or written, if there is no snapshot, if a membership change was in
+/// progress, or if the new log is not empty. After an interrupted attempt, empty the new log's directory before you retry.
 pub async fn change_engine<Old: Engine, New: Engine>(
     cluster: &str,
     old: (NodeId, impl LogStorage),
@@ -29,7 +29,7 @@ pub async fn change_engine<Old: Engine, New: Engine>(
     moved.map_err(|failure| refuse(node, failure.0))?
 }
 
-/// Runs on a thread of its own, because opening and closing a log block.
+/// Copies the snapshot. Runs on its own thread, because opening and closing a log block.
 async fn copy<Old: Engine, New: Engine>(
     cluster: ClusterName,
     (exporter, mut old): (NodeId, impl LogStorage),
@@ -43,7 +43,7 @@ async fn copy<Old: Engine, New: Engine>(
     let membership = stay(snapshot.mark())
         .ok_or_else(|| refuse(exporter, "a change of members is under way; let it end first"))?;
     attach_empty::<New>(&cluster, node, &mut new).await?;
-    // Lower than every generation of the new engine.
+    // Generation zero is below every generation of the new engine.
     let mark = SnapshotMark { index: snapshot.mark().index, generation: Generation::ZERO, membership };
     let mut copy = new.snapshots().begin(&mark).await?;
     while copy.len() < snapshot.len() {
@@ -53,13 +53,13 @@ async fn copy<Old: Engine, New: Engine>(
     begin_with(&mut new, mark).await
 }
 
-/// Makes an empty log the log of `node`.
+/// Attaches `new` as the log of `node`. Fails unless the log is empty.
 pub(crate) async fn attach_empty<E: Engine>(
     cluster: &ClusterName,
     node: NodeId,
     new: &mut impl LogStorage,
 ) -> Result<(), StartError> {
-    // A snapshot may be left from an attempt that ended before its log began. The node would start with that one.
+    // An interrupted attempt may have left a snapshot without a log. The node would start from that snapshot.
     if new.attach(&identity(cluster, node, E::NAME))?.outline == LogSummary::default()
         && new.snapshots().latest().await?.is_none()
     {
@@ -68,7 +68,7 @@ pub(crate) async fn attach_empty<E: Engine>(
     Err(refuse(node, "it is not empty; choose an empty folder".to_owned()))
 }
 
-/// Begins a new log with a snapshot that is stored already. Returns the last entry covered.
+/// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last index.
 pub(crate) async fn begin_with(new: &mut impl LogStorage, mark: SnapshotMark) -> Result<Index, StartError> {
     let (upto, generation) = (mark.index, mark.generation);
     let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }].into_iter().collect();
@@ -81,7 +81,8 @@ pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
     StartError::Log { node, problem }
 }
 
-/// The same members at the same addresses, without their disks, which are new. `None` while a change is under way.
+/// Returns the snapshot's members and addresses without their store IDs, because the stores are new. Returns `None` during a membership
+/// change.
 fn stay(mark: &SnapshotMark) -> Option<Membership> {
     let old = &mark.membership;
     let is_over = !old.is_joint() || old.effective_from().is_some_and(|first| first <= mark.index.next());
@@ -95,7 +96,7 @@ fn stay(mark: &SnapshotMark) -> Option<Membership> {
     addressed.filter(|_| is_over)
 }
 
-/// A node of a cluster, before its log is open.
+/// Returns the identity of a node whose log is not open yet.
 pub(crate) fn identity(cluster: &ClusterName, node: NodeId, engine: EngineName) -> Identity {
     let (store, incarnation) = (StoreId::default(), Incarnation::default());
     Identity { cluster: cluster.clone(), node, engine, store, incarnation }

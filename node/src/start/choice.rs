@@ -1,18 +1,18 @@
-//! [`Choice`]: which engine a node is to run.
+//! [`Choice`]: selects the engine that a node runs.
 
 use consensus_api::{Engine, EngineName, LogStorage, StartError, StateMachine, Transport};
 
 use crate::handle::Node;
 use crate::start::builder::Builder;
 
-/// The engine that a node is to run: every engine chooses itself. A program that bundles several may choose among them when a node is
-/// started, by the existing log ([`Builder::engine_of_log`]).
+/// Selects the engine that a node runs. Every engine implements this trait by selecting itself. A program that includes several engines can
+/// implement it to select an engine at startup, based on the existing log ([`Builder::engine_of_log`]).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a consensus engine",
     note = "enable a feature that brings one (`raft`, `multi-paxos` or `paxos`), or name one with `.engine::<E>()`"
 )]
 pub trait Choice: Sized {
-    /// Starts the node on the engine chosen.
+    /// Starts the node on the selected engine.
     ///
     /// # Errors
     /// As [`Builder::start`].
@@ -22,7 +22,8 @@ pub trait Choice: Sized {
         L: LogStorage,
         T: Transport;
 
-    /// The engine that [`start`](Self::start) runs on a log of that engine, or on a new one. A [`Host`](crate::Host) needs to know.
+    /// Returns the engine that [`start`](Self::start) selects for a log of the engine `of_log`, or for a new log. A [`Host`](crate::Host)
+    /// needs the name before any group starts.
     fn name(of_log: Option<&str>) -> Option<EngineName> {
         let _ = of_log;
         None

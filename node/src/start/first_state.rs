@@ -1,4 +1,4 @@
-//! The state that a node starts with: its newest snapshot, or the state that it bootstraps a cluster with.
+//! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a single member.
 
 use consensus_api::{Engine, Failure, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine};
 use tokio::sync::watch;
@@ -8,7 +8,8 @@ use crate::worker::{restore, write_out};
 use replica::Applier;
 use replica::{ApplyWork, Replica};
 
-/// The only initial member waits for no answer, so its initial state is durable when its start returns.
+/// Writes the snapshot of the initial state, if this node is the only initial member. Such a node waits for no peer, so its initial state
+/// is durable when `start` returns.
 pub(super) fn save_initial_state<S: StateMachine, E: Engine, P, R>(
     replica: &mut Replica<E, P, R>,
     applier: &mut Applier<S>,

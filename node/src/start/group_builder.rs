@@ -1,4 +1,4 @@
-//! [`GroupBuilder`]: starts a replica of a group on a host.
+//! [`GroupBuilder`]: configures and starts the replica of a group on a host.
 
 use std::any::Any;
 use std::fmt;
@@ -17,10 +17,11 @@ use crate::start::choice::Choice;
 use replica::NodeConfig;
 
 impl<D, E> Host<D, E> {
-    /// Begins this host's replica of a group: the group's number, the ids of all its initial members (this host included), and its state
-    /// machine. The groups of a host may have different state machines.
+    /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the IDs of all its initial members including
+    /// this host, and its state machine. The groups of a host may have different state machines.
     ///
-    /// Start it like this at every start of the process. A new group begins once all its initial members have started it.
+    /// Start the group with this call at every start of the process. A new group is bootstrapped once all its initial members have started
+    /// it.
     pub fn group<S: StateMachine>(
         &self,
         group: impl Into<GroupId>,
@@ -41,7 +42,7 @@ impl<D, E> Host<D, E> {
     }
 }
 
-/// A replica that is yet to be started. See [`Host::group`].
+/// Configures and starts the replica of a group. See [`Host::group`].
 pub struct GroupBuilder<S, D, E> {
     host: Host<D, E>,
     group: GroupId,
@@ -53,15 +54,15 @@ pub struct GroupBuilder<S, D, E> {
 }
 
 impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
-    /// Founds no group: the replica waits until a member adds it, as with [`Builder::join`].
+    /// Makes the replica wait until a member adds it, instead of bootstrapping the group. See [`Builder::join`].
     #[must_use]
     pub const fn join(mut self) -> Self {
         self.joins = true;
         self
     }
 
-    /// Sets the options of this group, in place of the host's [`group_config`](crate::HostBuilder::group_config). Heartbeat and election
-    /// timeouts must be the same as there.
+    /// Sets the options of this group, instead of the host's [`group_config`](crate::HostBuilder::group_config). The heartbeat and the
+    /// election timeouts must equal those of the host.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
         self.config = config;
@@ -78,11 +79,11 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         self
     }
 
-    /// Starts the replica as a task of the host's runtime. Returns once its state machine is restored; a leader may still have to be elected.
-    /// It stops like any node: with [`Node::shutdown`], or when its last handle is dropped.
+    /// Starts the replica as a task on the host's runtime. Returns once its state machine is restored. A leader may not be elected yet. The
+    /// replica stops like any node: at [`Node::shutdown`], or when its last handle is dropped.
     ///
     /// # Errors
-    /// [`StartError`], with what to do about it.
+    /// [`StartError`] with the problem and the remedy.
     pub fn start(self) -> Result<Node<S, D>, StartError>
     where
         E: Choice,
@@ -94,7 +95,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             let problem = "or an election timeout differs from the host's; all groups share its pulses, so set them with `group_config`, and here alike";
             return Err(StartError::Options { field: "heartbeat", problem });
         }
-        // Before there is a log.
+        // Validate before the group's log is created.
         config.check_with_transport(exchange.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
         if !joins {
             check_members(node, &members)?;

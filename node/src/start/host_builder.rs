@@ -1,4 +1,4 @@
-//! [`HostBuilder`]: puts a host together and starts it.
+//! [`HostBuilder`]: configures and starts a host.
 
 use std::marker::PhantomData;
 use std::num::NonZeroUsize;
@@ -26,13 +26,14 @@ use crate::system_clock::SystemClock;
 use crate::worker::pool::{Pool, Pools};
 use replica::NodeConfig;
 
-/// Threads that write snapshots.
+/// Number of threads that write snapshots.
 const SNAPSHOT_THREADS: usize = 2;
-/// With fewer heartbeats in an election timeout, a single late pulse would wake all groups.
+/// Minimum number of heartbeats per election timeout for quiescence. With fewer, a single late host heartbeat would wake all groups.
 const HEARTBEATS_MIN: u32 = 4;
 
 impl<D> Host<D, D> {
-    /// Begins a host: the cluster's name, and the id that this process has in all its groups. Storage and transport are still to be given.
+    /// Returns a builder for a host. The arguments are the cluster's name, and the node ID that this process has in all its groups. Set a
+    /// storage and a transport before [`start`](HostBuilder::start).
     pub fn builder(
         cluster: impl Into<String>,
         node: impl Into<NodeId>,
@@ -50,7 +51,7 @@ impl<D> Host<D, D> {
     }
 }
 
-/// A host that is yet to be started. See [`Host::builder`].
+/// Configures and starts a host. See [`Host::builder`].
 pub struct HostBuilder<D, E, G, T> {
     given: Given,
     storage: G,
@@ -58,6 +59,7 @@ pub struct HostBuilder<D, E, G, T> {
     engines: PhantomData<fn() -> (D, E)>,
 }
 
+/// The settings of a [`HostBuilder`] that do not depend on its type parameters.
 struct Given {
     cluster: String,
     node: NodeId,
@@ -68,19 +70,19 @@ struct Given {
 }
 
 impl<D, E, G, T> HostBuilder<D, E, G, T> {
-    /// Keeps the logs of all groups in this storage.
+    /// Sets the storage for the logs of all groups.
     #[must_use]
     pub fn storage<G2>(self, storage: G2) -> HostBuilder<D, E, G2, T> {
         HostBuilder { given: self.given, storage, transport: self.transport, engines: PhantomData }
     }
 
-    /// Reaches the other hosts through this transport. Any will do: it does not see the groups.
+    /// Sets the transport to the other hosts. Any transport works, because the host multiplexes the groups.
     #[must_use]
     pub fn transport<T2>(self, transport: T2) -> HostBuilder<D, E, G, T2> {
         HostBuilder { given: self.given, storage: self.storage, transport, engines: PhantomData }
     }
 
-    /// Runs this engine in all groups, whatever the default is.
+    /// Selects the engine of all groups, instead of the default engine.
     #[must_use]
     pub fn engine<E2>(self) -> HostBuilder<D, E2, G, T> {
         HostBuilder {
@@ -91,7 +93,7 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         }
     }
 
-    /// Uses this clock instead of the system's.
+    /// Sets the clock. The default is [`SystemClock`].
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.given.clock = Some(Arc::new(clock));
@@ -105,14 +107,15 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         self
     }
 
-    /// Sets the options of every group that is given none of its own. Heartbeat and election timeouts hold for all groups.
+    /// Sets the default options of the groups. The heartbeat and the election timeouts apply to all groups.
     #[must_use]
     pub fn group_config(mut self, config: NodeConfig) -> Self {
         self.given.group_config = config;
         self
     }
 
-    /// For a simulator: no thread is started, and all randomness follows from the seed, which must differ at each start.
+    /// Makes the host deterministic, for a simulator. It starts no threads, and derives all randomness from `seed`, which must differ at
+    /// each start.
     #[doc(hidden)]
     #[must_use]
     pub const fn simulated(mut self, seed: u64) -> Self {
@@ -120,10 +123,10 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         self
     }
 
-    /// Starts the host as a task of the current tokio runtime. Returns once the storage is recovered. No group runs yet.
+    /// Starts the host as a task on the current tokio runtime. Returns once the storage is recovered. No group runs yet.
     ///
     /// # Errors
-    /// [`StartError`], with what to do about it.
+    /// [`StartError`] with the problem and the remedy.
     pub fn start(self) -> Result<Host<D, E>, StartError>
     where
         E: Choice,

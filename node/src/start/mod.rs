@@ -1,4 +1,4 @@
-//! How a node starts: from its parts, from a backup, from what is left of a lost cluster, or on another engine's log.
+//! The ways to start a node or a host: from a builder, from a backup, from a survivor of a lost quorum, or from another engine's log.
 
 pub(crate) mod assembly;
 pub(crate) mod builder;

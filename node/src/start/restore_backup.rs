@@ -1,4 +1,4 @@
-//! [`restore_backup`]: begins a new cluster with a backup.
+//! [`restore_backup`]: initializes the log of a new cluster's member from a backup.
 
 use std::any::type_name;
 use std::future::Future;
@@ -22,15 +22,15 @@ use crate::worker::block_on::{Owner, beside, block_on, block_on_owned};
 use replica::Applier;
 use replica::ClusterVersion;
 
-/// Begins the log of `node`, an initial member of a new cluster, with a backup of `cluster`. Call it once for each initial member, always
-/// with the same backup; usually there is one, to which others are added while it runs. `machine` is a state machine as of a first start;
-/// it is returned with the state of the backup.
+/// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`. Call it once for each initial member,
+/// with the same backup. Usually there is 1 initial member, and the others are added later. `machine` must be in its initial state, and is
+/// returned with the state of the backup.
 ///
-/// The new cluster may run another engine than the old one. Sessions of clients, log time and the numbers of entries continue. The members
-/// of the old cluster and their addresses do not: it may still run.
+/// The new cluster may run another engine than the old cluster. The client sessions, log time and the log indexes carry over. The old
+/// members and their addresses do not, so the old cluster may keep running.
 ///
-/// The log remains empty until the whole backup was read, has passed its checksums, and `machine` has taken its state. Dropping the future
-/// before that leaves it empty, too.
+/// The log stays empty until the whole backup has been read and verified, and `machine` has restored it. Dropping the future before that
+/// also leaves the log empty.
 ///
 /// ```no_run
 /// # use consensus_api::{Engine, LogStorage, NodeId, StateMachine};
@@ -46,7 +46,7 @@ use replica::ClusterVersion;
 /// ```
 ///
 /// # Errors
-/// [`BackupError`] says what is wrong with the backup and where, or why the new cluster cannot begin.
+/// [`BackupError`] with the fault in the backup and its position, or with the reason why the new cluster cannot start.
 pub async fn restore_backup<E: Engine, S: StateMachine>(
     cluster: &str,
     backup: impl AsyncRead + Unpin + Send + 'static,
@@ -61,12 +61,12 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
                        old one apart";
         return Err(refuse(node, problem.to_owned()).into());
     }
-    // Held as long as the caller waits.
+    // The sender is dropped when the caller drops the future, which cancels the restore.
     let (_waits, mut owner) = watch::channel(());
     let restore = move || {
         let backup = unless_abandoned(&mut owner, BackupReader::open(backup))?;
         check::<S>(&backup, &cluster, &machine)?;
-        // Lower than every generation of the new cluster.
+        // Generation zero is below every generation of the new cluster.
         let (index, generation) = (backup.info.index, Generation::ZERO);
         let mark = SnapshotMark { index, generation, membership: initial_members };
         block_on(attach_empty::<E>(&name, node, &mut new))?;
@@ -79,7 +79,7 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
     beside(restore).await.map_err(|failure| refuse(node, failure.0))?
 }
 
-/// Whether the backup is the expected cluster's, and the state machine can take its state.
+/// Checks that the backup belongs to `cluster`, and that `machine` can restore it.
 fn check<S: StateMachine>(
     backup: &BackupReader<impl AsyncRead>,
     cluster: &ClusterName,
@@ -108,18 +108,18 @@ fn unfit<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
     BackupError::State { found: info.service.clone(), expected: type_name::<S>().to_owned(), cause }
 }
 
-/// A backup whose state becomes a snapshot while the state machine reads it.
+/// A reader of a backup's state that also writes the state to a snapshot.
 struct Copying<R> {
     backup: BackupReader<R>,
     copy: Box<dyn SnapshotWriter>,
     owner: Owner,
     chunk: Bytes,
-    /// What the state machine sees only as an I/O error.
+    /// The last error, which the state machine sees only as an I/O error.
     failed: Option<BackupError>,
 }
 
 impl<R: AsyncRead + Unpin> Copying<R> {
-    /// Gives the state machine the state, and finishes the snapshot if the whole backup is sound. Blocks.
+    /// Restores the state into `machine`, and finishes the snapshot if the whole backup is valid. Blocks.
     fn restore<S: StateMachine>(mut self, machine: S, mark: SnapshotMark) -> Result<S, BackupError> {
         let mut applier = Applier::new(machine, mark.membership.clone());
         let restored = applier.restore(mark, &mut self);
@@ -127,13 +127,13 @@ impl<R: AsyncRead + Unpin> Copying<R> {
             return Err(failed);
         }
         restored.map_err(|failure| unfit::<S>(&self.backup.info, failure))?;
-        // The state machine may know where its state ends, and not read up to the end of the backup.
+        // The state machine may stop reading before the end of the backup.
         while self.advance()? {}
         block_on(self.copy.finish())?;
         Ok(applier.into_machine())
     }
 
-    /// Reads the next chunk, if there is one.
+    /// Reads and copies the next chunk. Returns `false` at the end of the backup.
     fn advance(&mut self) -> Result<bool, BackupError> {
         let Some(chunk) = unless_abandoned(&mut self.owner, self.backup.chunk())? else { return Ok(false) };
         block_on(self.copy.append(chunk.clone()))?;
@@ -157,7 +157,7 @@ impl<R: AsyncRead + Unpin> Read for Copying<R> {
     }
 }
 
-/// Waits for the source of the backup, unless the caller of [`restore_backup`] has gone: a connection may never bring the rest. Blocks.
+/// Blocks on a read of the backup, unless the caller of [`restore_backup`] drops its future. A connection may never deliver the rest.
 fn unless_abandoned<T>(
     owner: &mut Owner,
     read: impl Future<Output = Result<T, BackupError>>,

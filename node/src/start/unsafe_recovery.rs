@@ -1,11 +1,12 @@
-//! [`UnsafeRecovery`]: what is left of a cluster that has lost its quorum for good, and how a new one is bootstrapped from it.
+//! [`UnsafeRecovery`]: bootstraps a new cluster from a surviving member of a cluster that has permanently lost its quorum.
 //!
-//! **Unsafe.** A majority of disks holds every write that was answered. Fewer may lack some, and nothing tells which. So nothing here
-//! happens by itself: the operator first reads what may be lost ([`UnsafeRecovery`] is shown as text), and accepts it by name.
+//! **This can lose data.** A majority of stores holds every acknowledged write. A minority may lack some writes, and it is impossible to
+//! know which. So nothing here is automatic: the operator first reads the `Display` output of [`UnsafeRecovery`], and accepts the loss by
+//! naming the survivor's store.
 //!
-//! The survivor's log is not changed. Its content becomes a snapshot, and a *new* cluster with a name, disks and members of its own begins
-//! with it, as after a change of engine. So nothing that the lost members have promised, or may yet say, counts: transports refuse nodes of
-//! another cluster, and a member's number without its new disk is refused, too.
+//! The survivor's log is not changed. Its content becomes a snapshot, from which a *new* cluster with its own name, stores and members
+//! starts, as after an engine change. So no promise or later message of the lost members counts. Transports reject nodes of another
+//! cluster, and members reject a known node ID with an unknown store.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -27,8 +28,8 @@ use replica::SharedOrigin;
 use replica::StoredOrigin;
 use replica::on_any_disk;
 
-/// The log of a stopped member, opened to inspect it and to compare it with others. Shown as text, it says what it holds, and what may be
-/// lost if a cluster is bootstrapped from it alone.
+/// The log of a stopped member (the *survivor*), opened for inspection and for comparison with other survivors. Its `Display` output
+/// describes the log, and what may be lost if a cluster is bootstrapped from this log alone.
 #[derive(Debug)]
 pub struct UnsafeRecovery<E, L> {
     log: L,
@@ -44,24 +45,24 @@ pub struct UnsafeRecovery<E, L> {
     engine: PhantomData<fn() -> E>,
 }
 
-/// The new cluster: its name, and its initial members.
+/// The name and the initial members of a new cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewCluster {
-    /// Its name. It must differ from the old one, because it keeps out members of the old cluster that come back.
+    /// The cluster's name. It must differ from the old name, so that returning members of the old cluster are rejected.
     pub name: String,
-    /// The initial members, all of which begin with the same survivor's state. Usually one, to which others are added while it runs; with
-    /// an engine whose members are fixed, all of them.
+    /// The initial members, which all start from the same state. Usually there is 1, and the others are added later. With an engine that
+    /// cannot change its membership, list all members.
     pub members: Vec<NodeId>,
 }
 
-/// Bytes that are read at once from the survivor's log.
+/// Bytes per read from the survivor's log.
 const READ_BYTES: usize = 1 << 20;
 
 impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
-    /// Opens the log of `node`, which must not run, and finds out what it holds. It is only read.
+    /// Opens and inspects the log of `node`, which must be stopped. The log is only read.
     ///
     /// # Errors
-    /// [`StartError`] when the log is another's or is damaged, or when the snapshot that it continues is missing.
+    /// [`StartError`] if the log belongs to another node or is damaged, or if its snapshot is missing.
     pub async fn open(cluster: &str, node: impl Into<NodeId>, log: L) -> Result<Self, StartError> {
         let (node, name) = (node.into(), name_of(cluster)?);
         beside(move || block_on(Self::read(name, node, log)))
@@ -110,46 +111,46 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         })
     }
 
-    /// The survivor's disk, by whose id the loss is accepted.
+    /// Returns the survivor's store ID, which [`unsafe_bootstrap`](Self::unsafe_bootstrap) requires as confirmation.
     pub const fn store(&self) -> StoreId {
         self.store
     }
 
-    /// The last entry that it holds, without a gap before it.
+    /// Returns the index of the survivor's last entry before the first gap.
     pub const fn last(&self) -> Index {
         self.last
     }
 
-    /// The last entry that is known to be committed: up to here nothing is in doubt. Writes that were answered may reach further.
+    /// Returns the highest index that the survivor knows to be committed. Acknowledged writes may have higher indexes.
     pub const fn committed(&self) -> Index {
         self.committed
     }
 
-    /// The members of the old cluster, as far as this log knows.
+    /// Returns the old cluster's membership according to this log.
     pub const fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// Which of two survivors lacks less: `Greater` if this one is to be preferred.
+    /// Compares 2 survivors. Returns `Greater` if this survivor is more up to date, and so is the better choice.
     ///
-    /// With one leader at a time it is the one whose last entry has the later generation (term), and only then the longer one, as for a
-    /// vote (Ongaro and Ousterhout 2014, section 5.4.1); if each slot of the log is decided by itself, the longer one.
+    /// With a single leader, the log whose last entry has the higher generation (term) wins, and then the longer log, as in an election
+    /// (Ongaro and Ousterhout 2014, section 5.4.1). If each slot is decided independently, the longer log wins.
     pub fn compare(&self, other: &Self) -> Ordering {
         let rank =
             |of: &Self| (if E::CAPABILITIES.holes { Generation::ZERO } else { of.generation }, of.last);
         rank(self).cmp(&rank(other))
     }
 
-    /// Begins the log of `node`, an initial member of a new cluster, with everything that this survivor holds. **Unsafe**: shown as text,
-    /// the survivor says what may be lost. Call it once for each initial member, always with the same survivor. `machine` is a state
-    /// machine as of a first start; it is returned with the survivor's state.
+    /// Initializes the log of `node`, an initial member of a new cluster, with all entries of this survivor. **This can lose data**: the
+    /// survivor's `Display` output says what may be lost. Call it once for each initial member, with the same survivor. `machine` must be
+    /// in its initial state, and is returned with the survivor's state.
     ///
-    /// `loss_accepted_of` names [the survivor's disk](Self::store): it shows that the operator has looked at this very log, and keeps a
-    /// script from doing the same to another one.
+    /// `loss_accepted_of` must be [the survivor's store ID](Self::store). It confirms that the operator has inspected this log, and
+    /// prevents a script from recovering another log by accident.
     ///
     /// # Errors
-    /// [`StartError`] when another disk is named, when the new cluster has the old one's name or cannot have these members, when the new
-    /// log is not empty, or when something cannot be read, applied or written. The survivor's log is unchanged: retry with another folder.
+    /// [`StartError`] if the store ID differs, if the new cluster has the old name or invalid members, if the new log is not empty, or if
+    /// reading, applying or writing fails. The survivor's log is unchanged, so you can retry with another directory.
     pub async fn unsafe_bootstrap<S: StateMachine>(
         &self,
         new_cluster: &NewCluster,
@@ -161,7 +162,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         let initial_members =
             check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
         let (name, held) = (name_of(&new_cluster.name)?, self.held());
-        // Lower than every generation of the new cluster.
+        // Generation zero is below every generation of the new cluster.
         let mark =
             SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
         let found = move || {
@@ -179,10 +180,6 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         beside(found).await.map_err(|failure| refuse(node, failure.0))?
     }
 
-    /// The former name of [`unsafe_bootstrap`](Self::unsafe_bootstrap).
-    ///
-    /// # Errors
-    /// As there.
     #[deprecated(note = "it is called `unsafe_bootstrap`")]
     pub async fn unsafely_found<S: StateMachine>(
         &self,
@@ -223,13 +220,13 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         Ok(())
     }
 
-    /// The old members' addresses, without their disks: the new members have others.
+    /// Returns the old members' addresses without their store IDs, because the new members have new stores.
     fn addresses(&self) -> Membership {
         on_any_disk(&self.membership)
     }
 }
 
-/// The content of a survivor's log, for a thread of its own.
+/// The content of a survivor's log, in a form that can move to another thread.
 struct Held<R> {
     node: NodeId,
     origin: SharedOrigin,
@@ -241,7 +238,7 @@ struct Held<R> {
 }
 
 impl<R: LogReader> Held<R> {
-    /// The state machine as of the last entry. Blocks.
+    /// Restores the snapshot and replays the log up to the last entry. Blocks.
     fn state<S: StateMachine>(&self, machine: S) -> Result<Applier<S>, StartError> {
         let problem = |failure: Failure| refuse(self.node, failure.0);
         check_own(self.node, machine.applied(), self.last)?;
@@ -266,10 +263,10 @@ impl<R: LogReader> Held<R> {
     }
 }
 
-/// The last entry after the snapshot and before the first gap, and its generation.
+/// Returns the index and the generation of the last entry after the snapshot and before the first gap.
 fn end<E: Engine>(outline: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Index, Generation) {
     let mark = snapshot.cloned().unwrap_or_default();
-    // If the node stopped before its log was adapted to a newer snapshot, entries of another history may follow. They do not count.
+    // If the node stopped before its log was adapted to a newer snapshot, entries of a divergent history may follow. Ignore them.
     let continues = E::CAPABILITIES.holes
         || mark.index == Index::ZERO
         || outline.generation_at(mark.index) == Some(mark.generation);

@@ -1,4 +1,4 @@
-//! [`write_backup`]: a backup of a state that no cluster holds yet.
+//! [`write_backup`]: writes a backup of a state that belongs to no cluster yet.
 
 use std::any::type_name;
 use std::io::{self, Write};
@@ -14,14 +14,14 @@ use crate::backup::format::BackupWriter;
 use replica::initial_version;
 use replica::write_initial_snapshot;
 
-/// Writes a backup of a state that no node holds, such as data that was imported from another system.
-/// [`restore_backup`](crate::restore_backup) begins a cluster with it, under another name than `cluster`.
+/// Writes a backup of a state that no node holds, such as data imported from another system. [`restore_backup`](crate::restore_backup)
+/// bootstraps a cluster from it, under another name than `cluster`.
 ///
-/// The backup has no sessions and no time, so equal snapshots give equal backups. Programs that restore it need the machine's
-/// [version](StateMachine::machine_version). This blocks, and writes the snapshot twice: first to learn its length.
+/// The backup has no sessions and no timestamps, so equal snapshots give equal backups. A program that restores it needs the machine's
+/// [version](StateMachine::machine_version). This function blocks. It serializes the snapshot twice, the first time to measure it.
 ///
 /// # Errors
-/// Those of `out` and of the snapshot.
+/// The error of `out` or of the snapshot.
 pub fn write_backup<S: StateMachine>(
     cluster: ClusterName,
     machine: &S,
@@ -49,11 +49,12 @@ pub fn write_backup<S: StateMachine>(
     at_once(writer.finish()).map(drop)
 }
 
-/// For writes to [`Blocking`], which is never pending.
+/// Completes a write to [`Blocking`], which is never pending.
 fn at_once<T>(writing: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     writing.now_or_never().unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))
 }
 
+/// Adapts a blocking writer to [`AsyncWrite`].
 struct Blocking<'a>(&'a mut dyn Write);
 
 impl AsyncWrite for Blocking<'_> {
@@ -80,7 +81,7 @@ impl Write for BackupWriter<Blocking<'_>> {
     }
 }
 
-/// Counts what is written.
+/// A writer that only counts bytes.
 struct Counted(u64);
 
 impl Write for Counted {

@@ -1,4 +1,4 @@
-//! [`Answers`]: hands the replies of one entry to the clients that wait for them.
+//! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
 
 use consensus_api::Index;
 
@@ -6,11 +6,11 @@ use crate::handle::ticket::ProposalTicket;
 use replica::Reply;
 use replica::Tickets;
 
-/// The tickets of one entry, in the order of its commands.
+/// The tickets of an entry, in the order of its commands.
 pub(crate) struct Answers<A> {
     index: Index,
     tickets: Tickets<ProposalTicket<A>>,
-    /// A batch that waits for more replies.
+    /// The ticket of an atomic batch that expects more responses.
     unfinished: Option<ProposalTicket<A>>,
 }
 
@@ -19,7 +19,7 @@ impl<A> Answers<A> {
         Self { index, tickets, unfinished: None }
     }
 
-    /// Hands over the reply to the next command.
+    /// Delivers the response to the next command.
     #[inline]
     pub(crate) fn give(&mut self, reply: Reply<A>) {
         if let Some(ticket) = self.unfinished.take().or_else(|| self.tickets.next().flatten()) {

@@ -1,4 +1,4 @@
-//! Blocks a thread until a future is ready, and offers snapshots as plain readers and writers.
+//! Blocks a thread on a future, and adapts snapshots to `std::io` readers and writers.
 
 use std::future::Future;
 use std::io::{self, Read, Write};
@@ -17,6 +17,7 @@ use tokio::sync::{oneshot, watch};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use replica::caught;
 
+/// A waker that unparks a thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -25,7 +26,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Waits for a future. Blocks the thread, which must not belong to a runtime: the future may need it.
+/// Blocks the thread until `future` completes. The thread must not be a runtime thread, because the future may need the runtime.
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
@@ -37,7 +38,7 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// As [`block_on`], but no longer than `timeout`.
+/// Blocks the thread like [`block_on`], but returns `None` after `timeout`.
 pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     let (began, waker) = (Instant::now(), Waker::from(Arc::new(Unpark(thread::current()))));
     let mut future = pin!(future);
@@ -49,10 +50,10 @@ pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Optio
     }
 }
 
-/// Runs blocking work on a thread of its own, within the runtime that this is called in, if there is one.
+/// Runs blocking work on a new thread, inside the current runtime's context if there is a runtime.
 ///
 /// # Errors
-/// [`Failure`] when it panics, or when the system grants no thread.
+/// [`Failure`] if the work panics, or if the thread cannot be spawned.
 pub(crate) async fn beside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
@@ -69,7 +70,7 @@ pub(crate) async fn beside<T: Send + 'static>(
     done.map_err(|message| Failure(format!("it panicked: {message}")))
 }
 
-/// A snapshot as a plain reader.
+/// Adapts a snapshot to [`Read`].
 pub(crate) struct ReadSnapshot<'a> {
     snapshot: &'a dyn SnapshotReader,
     fallback: &'a FallbackRuntime,
@@ -97,10 +98,10 @@ impl Read for ReadSnapshot<'_> {
     }
 }
 
-/// Closed once the node that wants the snapshot is gone: then the thread stops waiting for the storage.
+/// A channel that closes when the node that needs a snapshot is dropped. The writing thread then stops waiting for the storage.
 pub(crate) type Owner = watch::Receiver<()>;
 
-/// A snapshot that is being written, as a plain writer.
+/// Adapts a snapshot writer to [`Write`].
 pub(crate) struct WriteSnapshot {
     snapshot: Box<dyn SnapshotWriter>,
     chunk: BytesMut,
@@ -121,7 +122,7 @@ impl WriteSnapshot {
         wait_for(&mut self.owner, self.snapshot.finish())
     }
 
-    /// The message of the storage's panic, if it panicked.
+    /// Returns the message of the storage's panic, if it panicked.
     pub(crate) fn panicked(&self) -> Option<&str> {
         self.panicked.as_deref()
     }
@@ -132,7 +133,7 @@ impl WriteSnapshot {
         }
         let Self { snapshot, chunk, owner, panicked } = self;
         let chunk = chunk.split().freeze();
-        // The code that writes the state may catch a panic, or be blamed for it.
+        // Record the panic here. The state machine's serializer may catch it, or would be blamed for it.
         caught(|| wait_for(owner, snapshot.append(chunk))).unwrap_or_else(|message| {
             *panicked = Some(message);
             Err(StorageError::Poisoned)
@@ -140,7 +141,7 @@ impl WriteSnapshot {
     }
 }
 
-/// Waits for a storage, unless the owner is gone.
+/// Blocks on a storage operation. Fails if the owner is dropped first.
 pub(crate) fn wait_for<T>(
     owner: &mut Owner,
     future: impl Future<Output = Result<T, StorageError>>,
@@ -148,7 +149,7 @@ pub(crate) fn wait_for<T>(
     block_on_owned(owner, future).unwrap_or(Err(StorageError::Unsupported { what: "its node is gone" }))
 }
 
-/// As [`block_on`], unless the owner is gone first.
+/// Blocks the thread like [`block_on`], but returns `None` if the owner is dropped first.
 pub(crate) fn block_on_owned<F: Future>(owner: &mut Owner, future: F) -> Option<F::Output> {
     match block_on(select(pin!(owner.changed()), pin!(future))) {
         Either::Left(_) => None,

@@ -1,4 +1,4 @@
-//! [`FallbackRuntime`]: a second runtime for what a start waits for, while the start blocks the only thread of the node's own runtime.
+//! [`FallbackRuntime`]: a second runtime for the snapshot storage, while a node's start blocks the only thread of its own runtime.
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -11,39 +11,40 @@ use tokio::sync::oneshot;
 
 use crate::worker::block_on::{block_on, block_on_timeout};
 
-/// How long a start waits for a storage that may need this very thread, before it asks again on another runtime.
+/// Timeout for the storage on the blocked runtime. After it, the operation is repeated on the fallback runtime.
 const TIMEOUT: Duration = Duration::from_millis(250);
-/// How long it waits there. A storage that needs a task of the blocked runtime never answers.
+/// Timeout for the storage on the fallback runtime. A storage that needs a task of the blocked runtime never responds.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
-/// Waits for a snapshot storage while a node starts. A start is not async: it blocks the thread that it is called on. On a runtime without
-/// another thread no timer fires meanwhile, and no socket is read.
+/// Waits for a snapshot storage while a node starts. Starting is synchronous, and blocks the calling thread. On a single-threaded runtime,
+/// no timer fires and no socket is polled meanwhile.
 pub(crate) struct FallbackRuntime {
     is_needed: bool,
     started: OnceCell<Started>,
 }
 
+/// A running fallback runtime.
 struct Started {
     runtime: Handle,
-    /// Ends the runtime when it goes.
+    /// Dropping this sender shuts the runtime down.
     _needed: oneshot::Sender<()>,
 }
 
 impl FallbackRuntime {
-    /// For a node that starts on this runtime.
+    /// Returns a fallback for a node that starts on `runtime`. It is used only if `runtime` has a single worker thread.
     pub(crate) fn at_start(runtime: &Handle) -> Self {
         Self { is_needed: runtime.metrics().num_workers() < 2, started: OnceCell::new() }
     }
 
-    /// For a thread that belongs to no runtime.
+    /// Returns a fallback that never starts a runtime, for threads outside a runtime.
     pub(crate) const fn not_needed() -> Self {
         Self { is_needed: false, started: OnceCell::new() }
     }
 
-    /// Waits for the future that `ask` returns. `ask` may be called twice.
+    /// Blocks on the future that `operation` returns. `operation` may be called twice.
     ///
     /// # Errors
-    /// [`Failure`] when the storage does not answer while this thread waits.
+    /// [`Failure`] if the storage does not respond within the timeout.
     pub(crate) fn wait<F: Future>(&self, ask: impl Fn() -> F) -> Result<F::Output, Failure> {
         if !self.is_needed {
             return Ok(block_on(ask()));
@@ -56,10 +57,10 @@ impl FallbackRuntime {
         self.within(|| block_on_timeout(ask(), TIMEOUT_MAX))?.ok_or_else(|| Failure(NEVER.to_owned()))
     }
 
-    /// Runs work that waits for the storage, and cannot be repeated.
+    /// Runs `work`, which blocks on the storage and cannot be repeated, in the context of the fallback runtime.
     ///
     /// # Errors
-    /// [`Failure`] when the system grants no other runtime for it.
+    /// [`Failure`] if the fallback runtime cannot be started.
     pub(crate) fn within<T>(&self, work: impl FnOnce() -> T) -> Result<T, Failure> {
         if !self.is_needed {
             return Ok(work());

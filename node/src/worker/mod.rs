@@ -1,4 +1,4 @@
-//! [`Worker`]: runs the applier, wherever its [`port`](crate::worker::port) places it.
+//! [`Worker`]: runs the applier. The [`port`] decides on which task or thread.
 
 mod answers;
 pub(crate) mod block_on;
@@ -30,49 +30,48 @@ use replica::ClusterVersion;
 use replica::caught;
 use replica::{Applier, PointInTime, catch_panic};
 
-/// A piece of work that changes the state.
+/// An item of apply work, with the tickets of the state machine `S`.
 pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;
 
-/// What a worker is given.
+/// A batch of work for a worker.
 pub(crate) enum Work<S: StateMachine> {
     Apply(Vec<ApplyWorkOf<S>>),
-    /// Reads of the state as it is.
+    /// Reads of the current state.
     Read(Vec<ReadTicket<S>>),
 }
 
-/// What the worker reports.
+/// A report from the worker to the driver.
 #[derive(Debug)]
 pub(crate) enum Feedback {
     Applied(Index),
-    /// A digest of the state after that entry, for the other replicas.
+    /// The digest of the state after this entry, to be proposed for comparison.
     Digest(Index, u64),
-    /// The version that the members have agreed on, according to a snapshot.
+    /// The agreed version has changed, for example by restoring a snapshot.
     Version(ClusterVersion),
-    /// The log time that a snapshot has reached.
+    /// The log time of a restored snapshot.
     LogTime(LogTime),
     SnapshotTaken(Result<SnapshotMark, String>),
     Failed(Failure),
 }
 
-/// An applier with what it needs to take and restore snapshots.
+/// An applier, with the resources to take and restore snapshots.
 pub(crate) struct Worker<S: StateMachine> {
     applier: Applier<S>,
     snapshots: Arc<dyn SnapshotStorage>,
-    /// For reports from other threads than the node's own.
+    /// The channel for reports from threads other than the driver's task.
     pub(crate) feedback: UnboundedSender<Feedback>,
-    /// The snapshot storage may need the runtime.
+    /// The runtime that the snapshot storage may need.
     pub(crate) runtime: Handle,
-    /// Closed once the node is gone: then its snapshot is not finished.
+    /// Closes when the node is dropped, which cancels a snapshot in progress.
     owner: Owner,
-    /// Closed once the snapshot under way is written.
+    /// Closes when the snapshot in progress has been written.
     writing: Option<oneshot::Receiver<()>>,
-    /// The version that was reported last.
+    /// The last version that was reported.
     version: ClusterVersion,
-    /// Whether snapshots are read back as they are written.
+    /// Whether snapshots of any size are verified.
     proofreads: bool,
-    /// Where it runs.
     pub(crate) placement: Placement,
-    /// The threads that write snapshots, if they are shared.
+    /// The host's threads that write snapshots. `None` for a node without a host.
     writers: Option<Arc<Pool>>,
     failed: bool,
 }
@@ -119,7 +118,7 @@ impl<S: StateMachine> Worker<S> {
         self.placement.end_batch(started);
     }
 
-    /// Does the given work, and adds its feedback.
+    /// Executes `work`, and appends the reports to `feedback`.
     pub(crate) fn carry_out(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) {
         match work {
             Work::Apply(works) => self.apply_all(works.into_iter(), feedback),
@@ -127,7 +126,7 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
-    /// Does this work in order, and adds its feedback. After a failure nothing more is done: the node is about to stop.
+    /// Executes `works` in order, and appends the reports to `feedback`. Does nothing after a failure, because the node is about to stop.
     pub(crate) fn apply_all(
         &mut self,
         mut works: impl Iterator<Item = ApplyWorkOf<S>>,
@@ -146,7 +145,7 @@ impl<S: StateMachine> Worker<S> {
                 if version != mem::replace(&mut self.version, version) {
                     feedback.push(Feedback::Version(version));
                 }
-                // Last, because the replica may count as idle after this report.
+                // Report progress last, because the replica may count as idle afterwards.
                 feedback.push(self.progress());
             }
             Err(failure) => {
@@ -156,12 +155,12 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
-    /// How far it has applied the log.
+    /// Returns a report of the applied index.
     pub(crate) const fn progress(&self) -> Feedback {
         Feedback::Applied(self.applier.applied())
     }
 
-    /// Runs reads on the current state; none after a failure.
+    /// Runs reads on the current state. Drops them after a failure.
     pub(crate) fn read_all(&mut self, reads: impl Iterator<Item = ReadTicket<S>>) {
         if self.failed {
             return;
@@ -173,10 +172,10 @@ impl<S: StateMachine> Worker<S> {
     fn apply(&mut self, work: ApplyWorkOf<S>) -> Result<(), Failure> {
         match work {
             ApplyWork::Entry { entry, mut tickets } => {
-                // Before the client is answered, because it may send its next request at once.
+                // Release the budget before responding, because the client may send its next request at once.
                 drop(Share::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.share)));
                 if entry.index <= self.applier.applied() {
-                    // A newer snapshot than the requested one was restored, and includes it.
+                    // The restored snapshot was newer than the requested snapshot, and includes this entry.
                     return Ok(());
                 }
                 if tickets.as_mut_slice().is_empty() {
@@ -217,7 +216,7 @@ impl<S: StateMachine> Worker<S> {
             let _within = runtime.enter();
             let taken = match write_out(point, &*snapshots, owner) {
                 Ok(mark) => Feedback::SnapshotTaken(Ok(mark)),
-                // The log keeps growing, and there will be another attempt.
+                // The log keeps growing until a later attempt succeeds.
                 Err(Unwritten::Refused(cause)) => Feedback::SnapshotTaken(Err(cause)),
                 Err(Unwritten::Panicked(failure)) => Feedback::Failed(failure),
             };
@@ -236,7 +235,7 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
-    /// Waits for a snapshot that is being written: it must not appear in the folder after another node has opened that.
+    /// Waits for the snapshot in progress. It must not appear in the data directory after another node has opened that directory.
     pub(crate) async fn written(&mut self) {
         if let Some(writing) = self.writing.take() {
             let _ = writing.await;
@@ -262,7 +261,7 @@ pub(crate) fn restore<S: StateMachine>(
     applier.restore(newest.mark().clone(), &mut ReadSnapshot::new(&*newest, fallback))
 }
 
-/// Why a snapshot was not written.
+/// The reason why a snapshot was not written.
 pub(crate) enum Unwritten {
     /// The state machine or the storage reported an error.
     Refused(String),
@@ -279,7 +278,7 @@ impl From<Unwritten> for Failure {
     }
 }
 
-/// Writes a snapshot, as long as its owner exists. Blocks.
+/// Writes a snapshot to the storage. Blocks, and fails if `owner` closes first.
 pub(crate) fn write_out<T: Snapshot>(
     point: PointInTime<T>,
     snapshots: &dyn SnapshotStorage,

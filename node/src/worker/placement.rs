@@ -6,7 +6,7 @@ use consensus_api::StateMachine;
 
 use replica::ApplyOn;
 
-/// Where a state machine runs.
+/// The place where a state machine runs.
 ///
 /// Unless an option sets the placement, a nonblocking state machine runs on the node's task from its first command. It moves to a thread
 /// permanently after a batch that takes longer than half a heartbeat, or once [`StateMachine::may_block`] returns `true`.

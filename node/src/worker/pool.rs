@@ -1,4 +1,4 @@
-//! [`Pool`]: a few threads that the groups of a host share.
+//! [`Pool`]: a thread pool that the groups of a host share.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -11,14 +11,14 @@ use tracing::Span;
 use crate::lock::lock;
 use replica::caught;
 
-/// A thread without work ends after so long.
+/// Idle time after which a thread exits.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// The most threads that are added because all others are stuck.
+/// Maximum number of extra threads that are added while all other threads are blocked.
 const RELIEF_MAX: usize = 256;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The pools of a host.
+/// The thread pools of a host.
 pub(crate) struct Pools {
     /// Applies commands, runs reads, restores snapshots.
     pub(crate) machines: Arc<Pool>,
@@ -26,10 +26,10 @@ pub(crate) struct Pools {
     pub(crate) snapshots: Arc<Pool>,
 }
 
-/// Runs jobs in the order in which they come. Threads are started when there is work for them.
+/// A FIFO thread pool that starts threads on demand.
 pub(crate) struct Pool {
     name: &'static str,
-    /// With 0 each job runs at once, in the caller's thread: for a simulator.
+    /// The usual maximum number of threads. With 0, each job runs at once on the caller's thread, for a simulator.
     threads_max: usize,
     runtime: Handle,
     state: Mutex<State>,
@@ -41,7 +41,7 @@ struct State {
     jobs: VecDeque<Job>,
     threads: usize,
     idle: usize,
-    /// Whether jobs waited at the last look, and none has begun since.
+    /// Whether jobs were queued at the last check, and no job has started since.
     is_stuck: bool,
     is_closed: bool,
 }
@@ -51,7 +51,7 @@ impl Pool {
         Arc::new(Self { name, threads_max, runtime, state: Mutex::default(), news: Condvar::new() })
     }
 
-    /// Runs a job within the runtime, and within the span that this is called in.
+    /// Queues a job. It runs in the runtime's context and in the current tracing span.
     pub(crate) fn run(self: &Arc<Self>, job: impl FnOnce() + Send + 'static) {
         if self.threads_max == 0 {
             return job();
@@ -69,7 +69,8 @@ impl Pool {
         }
     }
 
-    /// Called now and then. Adds a thread if no job has begun since the last call: a state machine that hangs must not stop the others.
+    /// Adds a thread if no queued job has started since the last call, so that a blocked state machine does not stall the others. Call it
+    /// periodically.
     pub(crate) fn relieve(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         if state.is_stuck && state.idle == 0 && state.threads < self.threads_max + RELIEF_MAX {
@@ -78,13 +79,13 @@ impl Pool {
         state.is_stuck = !state.jobs.is_empty();
     }
 
-    /// Threads end as soon as they have no work.
+    /// Makes each thread exit as soon as it has no work.
     pub(crate) fn close(&self) {
         lock(&self.state).is_closed = true;
         self.news.notify_all();
     }
 
-    /// If the system grants none, the next job or [`relieve`](Self::relieve) tries again.
+    /// Spawns a thread. If that fails, the next job or [`add_thread_if_stuck`](Self::add_thread_if_stuck) tries again.
     fn add_thread(self: &Arc<Self>, state: &mut State) {
         let pool = self.clone();
         let started = thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve());
@@ -98,7 +99,7 @@ impl Pool {
             if let Some(job) = state.jobs.pop_front() {
                 state.is_stuck = false;
                 drop(state);
-                // The owner of the job notices that its answer is missing.
+                // The job's owner detects a panic by the missing result.
                 let _ = caught(job);
                 state = lock(&self.state);
                 continue;

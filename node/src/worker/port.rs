@@ -1,4 +1,4 @@
-//! [`WorkerPort`]: hands work to a worker, on the node's task, on a thread, or on the threads of a host.
+//! [`WorkerPort`]: passes work to a worker that runs on the node's task, on a dedicated thread, or on a host's thread pool.
 
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
@@ -17,46 +17,48 @@ use replica::ApplyOn;
 use replica::ApplyWork;
 use replica::caught;
 
-/// A batch with more commands runs on a thread whatever the placement, because it would delay heartbeats even if each command is fast.
+/// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread, because it would delay heartbeats even if
+/// each command is fast.
 const COMMANDS_MAX: u32 = 5000;
 
+/// The driver's handle to its worker. It moves the worker between the node's task and threads.
 pub(crate) struct WorkerPort<S: StateMachine> {
     executor: Executor<S>,
     threads: Threads,
     pub(crate) snapshots: Arc<dyn SnapshotStorage>,
-    /// Dropped with the node, whatever ends it: then its snapshot is not finished.
+    /// Dropping this sender, however the node ends, cancels a snapshot in progress.
     owner: watch::Sender<()>,
 }
 
-/// Where work goes that does not belong on the node's task.
+/// The threads for work that must not run on the node's task.
 pub(crate) enum Threads {
-    /// To a thread of this node's own.
+    /// A dedicated thread of this node.
     Own(NodeId),
-    /// To those of its host.
+    /// The thread pools of the host.
     Shared(Arc<Pools>),
 }
 
-/// What runs the worker.
+/// The current location of the worker.
 enum Executor<S: StateMachine> {
-    /// On the node's task.
+    /// The worker is on the node's task.
     Inline(Box<Worker<S>>),
-    /// On a thread, which returns the worker once that belongs on the node's task.
+    /// The worker is on a dedicated thread, which returns it once its placement is inline.
     Thread { work: mpsc::Sender<Work<S>>, back: oneshot::Receiver<Returned<S>> },
-    /// On a thread of the host, which returns the worker after one turn. So a busy state machine keeps no thread from the others.
+    /// The worker is on the host's pool, which returns it after each job. So a busy state machine does not monopolize a thread.
     Pool { back: oneshot::Receiver<Box<Worker<S>>>, waiting: Vec<Work<S>> },
-    /// No thread could be had, and the worker must not run here.
+    /// The worker is lost: no thread could be spawned, and it must not run on the node's task.
     Gone,
 }
 
-/// What a thread returns when it ends.
+/// The value that a dedicated thread returns when it exits.
 struct Returned<S: StateMachine> {
     worker: Box<Worker<S>>,
-    /// With the work that came too late for the thread.
+    /// The work that arrived too late for the thread.
     works: mpsc::Receiver<Work<S>>,
 }
 
 impl<S: StateMachine> WorkerPort<S> {
-    /// A port whose worker is on the node's task, and the reports that it makes from elsewhere.
+    /// Returns a port whose worker is on the node's task, and the receiver of the reports that the worker sends from other threads.
     pub(crate) fn new(setup: WorkerSetup<S>, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
         let ((feedback, reports), snapshots) = (unbounded(), setup.snapshots.clone());
         let writers =
@@ -65,10 +67,10 @@ impl<S: StateMachine> WorkerPort<S> {
         (Self { executor: Executor::Inline(Box::new(worker)), threads, snapshots, owner }, reports)
     }
 
-    /// Starts the node's own thread, if the worker belongs there.
+    /// Starts the dedicated thread, if the worker's placement requires it.
     ///
     /// # Errors
-    /// The system's, when it grants none.
+    /// The operating system's error if the thread cannot be spawned.
     pub(crate) fn place(&mut self) -> io::Result<()> {
         match (mem::replace(&mut self.executor, Executor::Gone), &self.threads) {
             (Executor::Inline(worker), Threads::Own(_)) if worker.placement.on() == ApplyOn::Thread => {
@@ -79,19 +81,19 @@ impl<S: StateMachine> WorkerPort<S> {
         Ok(())
     }
 
-    /// Whether the worker is on the node's task, and so has no work.
+    /// Returns whether the worker is on the node's task, and so has no pending work.
     pub(crate) const fn is_idle(&self) -> bool {
         matches!(self.executor, Executor::Inline(_))
     }
 
-    /// Hands over work, and empties `works`. A worker on this task adds its feedback at once. Returns `false` if the worker is gone.
+    /// Drains `works` into the worker. An inline worker appends its reports to `feedback` at once. Returns `false` if the worker is lost.
     pub(crate) fn apply(&mut self, works: &mut Vec<ApplyWorkOf<S>>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline && !takes_long(works) => {
                 worker.timed(|worker| worker.apply_all(works.drain(..), feedback));
                 true
             }
-            // A snapshot goes to a thread alone: from there each answer to a command before it would wake the runtime.
+            // Send only the snapshot to a thread. From there, each response to a preceding command would have to wake the runtime.
             Executor::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
                 let snapshot = Work::Apply(works.split_off(works.len() - 1));
                 self.apply(works, feedback) && self.hand_over(snapshot, feedback)
@@ -100,7 +102,7 @@ impl<S: StateMachine> WorkerPort<S> {
         }
     }
 
-    /// Hands over reads, in the same way as [`apply`](Self::apply) does work.
+    /// Drains `reads` into the worker, like [`apply`](Self::apply). Returns `false` if the worker is lost.
     pub(crate) fn read(&mut self, reads: &mut Vec<ReadTicket<S>>, feedback: &mut Vec<Feedback>) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
@@ -111,7 +113,8 @@ impl<S: StateMachine> WorkerPort<S> {
         }
     }
 
-    /// If a thread has returned the worker, does the work that came too late for the thread. Returns `false` if the worker is gone.
+    /// Takes the worker back if a thread has returned it, and dispatches the work that queued meanwhile. Returns `false` if the worker is
+    /// lost.
     pub(crate) fn resume(&mut self, feedback: &mut Vec<Feedback>) -> bool {
         let returned = match &mut self.executor {
             Executor::Thread { back, .. } => {
@@ -135,6 +138,7 @@ impl<S: StateMachine> WorkerPort<S> {
         }
     }
 
+    /// Runs or queues `work`, and first moves the worker to a thread if needed. Returns `false` if the worker is lost.
     fn hand_over(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) -> bool {
         let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
         let leaves = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
@@ -156,7 +160,7 @@ impl<S: StateMachine> WorkerPort<S> {
                 feedback.push(Feedback::Failed(Failure(cause)));
                 return true;
             }
-            // Slow work here is better than a node that stops.
+            // Running slow work on the node's task is better than stopping the node.
             self.executor = Executor::Inline(worker);
         }
         match &mut self.executor {
@@ -168,14 +172,14 @@ impl<S: StateMachine> WorkerPort<S> {
         true
     }
 
-    /// Lets the worker do its work on a thread, until it belongs on the node's task. If there is no thread, returns it.
+    /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread cannot be spawned.
     fn send_away(&mut self, worker: Box<Worker<S>>) -> Result<(), (io::Error, Box<Worker<S>>)> {
         let ((work, works), (home, back)) = (mpsc::channel(), oneshot::channel());
         let (hand, handed) = mpsc::sync_channel(1);
         let span = Span::current();
         let run = move || {
             let _of_the_node = span.entered();
-            // Without a worker there was an error below.
+            // The worker is missing only if sending it failed.
             if let Ok(worker) = handed.recv() {
                 run(worker, works, home);
             }
@@ -192,7 +196,7 @@ impl<S: StateMachine> WorkerPort<S> {
         Ok(())
     }
 
-    /// Lets the worker finish its work, and waits for it. Returns a worker of the node's task, because its state may take long to drop.
+    /// Waits until the worker has finished its work. Returns the worker if it is still alive, because dropping its state may be slow.
     pub(crate) async fn end(mut self) -> Option<Box<Worker<S>>> {
         while let Executor::Pool { back, waiting } = &mut self.executor {
             let (worker, works) = (back.await.ok()?, mem::take(waiting));
@@ -207,7 +211,7 @@ impl<S: StateMachine> WorkerPort<S> {
             Executor::Thread { work, back } => {
                 drop(work);
                 let Returned { mut worker, works } = back.await.ok()?;
-                // What came too late for the thread has to be done, too, and may take long.
+                // The work that arrived too late for the thread must run too, and may be slow.
                 let finish = move || {
                     works.iter().for_each(|work| worker.carry_out(work, &mut Vec::new()));
                     worker
@@ -222,13 +226,13 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 }
 
-/// Has a thread of the pool do this work, and return the worker.
+/// Runs `works` as 1 job on the pool, which then returns the worker.
 fn take_turn<S: StateMachine>(pools: &Pools, mut worker: Box<Worker<S>>, works: Vec<Work<S>>) -> Executor<S> {
     let (home, back) = oneshot::channel();
     pools.machines.run(move || {
         let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
         let worked = caught(|| works.into_iter().for_each(|work| worker.carry_out(work, &mut feedback)));
-        // A report wakes the node, which then looks for its worker: so it is back before that, and there is always one.
+        // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(worked.map_or_else(panicked, |()| worker.progress()));
         drop(home.send(worker));
         feedback.into_iter().for_each(|it| drop(reports.unbounded_send(it)));
@@ -236,7 +240,7 @@ fn take_turn<S: StateMachine>(pools: &Pools, mut worker: Box<Worker<S>>, works: 
     Executor::Pool { back, waiting: Vec::new() }
 }
 
-/// Does the work that comes, on this thread, until the worker belongs on the node's task or the node has ended.
+/// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the node has ended.
 fn run<S: StateMachine>(
     mut worker: Box<Worker<S>>,
     works: mpsc::Receiver<Work<S>>,
@@ -257,7 +261,7 @@ fn run<S: StateMachine>(
         false
     });
     if worked == Ok(true) {
-        // A report wakes the node, which then looks for its worker: so it is back before that, and there is always one.
+        // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(worker.progress());
         drop(home.send(Returned { worker, works }));
         return report(&mut feedback);
@@ -269,7 +273,7 @@ fn run<S: StateMachine>(
     drop(home);
 }
 
-/// Whether this work takes time that the node's task does not have: a snapshot may copy the whole state.
+/// Returns whether `works` are too slow for the node's task. A snapshot may copy the whole state.
 fn takes_long<P>(works: &[ApplyWork<P>]) -> bool {
     let mut commands = 0_u32;
     works.iter().any(|work| match work {
@@ -282,7 +286,7 @@ fn takes_long<P>(works: &[ApplyWork<P>]) -> bool {
     })
 }
 
-/// Whether any of this work has to wait for the snapshot storage, which may need the very runtime that would wait for it.
+/// Returns whether `works` restore a snapshot. A restore blocks on the snapshot storage, which may need the blocked runtime.
 fn restores<P>(works: &[ApplyWork<P>]) -> bool {
     works.iter().any(|work| matches!(work, ApplyWork::Restore(_)))
 }

@@ -1,9 +1,9 @@
-//! [`Divergence`]: replicas compare digests of their states, and one that differs from a majority stops.
+//! [`DivergenceDetector`]: replicas compare digests of their states, and a replica that differs from a majority stops.
 //!
-//! At regular indexes each replica computes a digest of its state, and reports it to the others through the log: an entry of kind
-//! [`Digest`](consensus_api::EntryKind::Digest) holds the index and the digest. Every replica counts these entries. Once a majority of the
-//! voters has reported the same digest for an index, a replica with another one knows that its state is wrong: its state machine is not
-//! deterministic, its memory is broken, or an operator has changed something by hand.
+//! At regular indexes, each replica computes a digest of its state. It proposes the index and the digest in a
+//! [`Digest`](consensus_api::EntryKind::Digest) entry. Every replica counts these entries. Once a majority of voters has reported the same
+//! digest for an index, a replica with a different digest has diverged. The causes are a nondeterministic state machine, faulty memory, or
+//! a manual change.
 
 use std::collections::BTreeMap;
 
@@ -11,40 +11,42 @@ use consensus_api::{Entry, Failure, Index, Membership, NodeId};
 
 use crate::message::digest;
 
-/// The digests of this replica and of the others.
+/// Compares this replica's state digests with the digests in the log.
 #[derive(Debug)]
 pub(crate) struct Divergence {
+    /// Number of entries between digests. 0 disables digests.
     every: u64,
-    /// Made with the first digest: most groups of a host never have one.
+    /// Allocated with the first digest, because most groups of a host never compute any.
     digests: Option<Box<Digests>>,
-    /// The last entry that reported a digest. It changed no state.
+    /// Index of the last `Digest` entry. Such an entry changes no state.
     last_reported: Index,
 }
 
+/// Recent digests, by the index of the state that they describe.
 #[derive(Default, Debug)]
 struct Digests {
     own: BTreeMap<Index, u64>,
     reported: BTreeMap<Index, BTreeMap<NodeId, u64>>,
-    /// Yet to be reported to the others.
+    /// This replica's latest digest, until it is proposed.
     due: Option<(Index, u64)>,
 }
 
-/// The most digests that are remembered. One that comes later than that is not compared.
+/// Number of indexes whose digests are kept. A report that arrives later is not compared.
 const KEPT_MAX: usize = 64;
 
 impl Divergence {
-    /// Compares every so many entries; 0 for never.
+    /// Returns a detector that computes a digest every `every` entries, or never if `every` is 0.
     pub(crate) const fn new(every: u64) -> Self {
         Self { every, digests: None, last_reported: Index::ZERO }
     }
 
-    /// Whether a digest of the state after this entry is due. Not after one that reported a digest: otherwise a cluster that compares often
-    /// would do so for ever, with nothing new to compare. Members of the first release compute it there, too, in vain.
+    /// Returns whether a digest is due after entry `index`. No digest is due after a `Digest` entry, because an idle cluster with a short
+    /// interval would write digests forever. Release 0.1.0 also computes a digest there, which is never compared.
     pub(crate) const fn is_due(&self, index: Index) -> bool {
         self.every > 0 && index.0.is_multiple_of(self.every) && index.0 != self.last_reported.0
     }
 
-    /// The digest of this replica's own state. `None` if its state machine computes none.
+    /// Records this replica's digest after entry `index`. `digest` is `None` if the state machine computes no digests.
     pub(crate) fn computed(&mut self, index: Index, digest: Option<u64>) {
         let Some(digest) = digest else { return };
         let digests = self.digests.get_or_insert_default();
@@ -55,14 +57,15 @@ impl Divergence {
         digests.due = Some((index, digest));
     }
 
+    /// Takes this replica's digest that has not been proposed yet.
     pub(crate) fn take_own(&mut self) -> Option<(Index, u64)> {
         self.digests.as_mut()?.due.take()
     }
 
-    /// A replica, perhaps this one, reports its digest.
+    /// Counts the digest in a `Digest` entry, which may come from this replica.
     ///
     /// # Errors
-    /// [`Failure`] when a majority agrees on another digest than this replica's own. It names the index.
+    /// [`Failure`] with the index, if a majority agrees on a digest that differs from this replica's.
     pub(crate) fn reported(&mut self, entry: &Entry, membership: &Membership) -> Result<(), Failure> {
         self.last_reported = entry.index;
         let Ok((index, digest)) = digest::decode(entry.body.clone()) else { return Ok(()) };

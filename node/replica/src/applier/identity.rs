@@ -1,5 +1,5 @@
-//! What the applier does for the identity of its cluster: it describes the initial state, checks the cluster ID of snapshots and of a state
-//! on disk, and derives session IDs.
+//! The applier's part in cluster identity. It digests the initial state, checks the cluster ID of snapshots and of a persistent state
+//! machine, and derives session IDs.
 
 use std::io;
 
@@ -17,19 +17,19 @@ use crate::origin::{Origin, SharedOrigin};
 use crate::reply::UNIQUE_SESSION;
 use crate::snapshot_header::SnapshotHeader;
 
-/// Set in the offset of a unique session ID. No position in an entry has this bit.
+/// Bit that is set in the offset of a unique session ID. No command offset in an entry has this bit.
 const UNIQUE_BIT: u32 = 1 << 31;
 
-/// The index of the snapshot of a state that was given to the builder.
+/// The index of the snapshot that holds the initial state passed to the builder.
 const GIVEN_STATE_INDEX: Index = Index(1);
 
 impl<S: StateMachine> Applier<S> {
-    /// The ID of the cluster, if it is known.
+    /// Returns the ID of the cluster, if it is known.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.origin.get().map(|origin| origin.id)
     }
 
-    /// Uses the origin of the node's log from now on. Fails if the snapshot or the state on disk belongs to another cluster.
+    /// Adopts the origin of the node's log. Fails if the snapshot or the state machine's persistent data belongs to another cluster.
     pub fn share_origin(&mut self, of_log: &SharedOrigin) -> Result<(), Failure> {
         let of_snapshot = std::mem::replace(&mut self.origin, of_log.clone());
         if let Some(origin) = of_snapshot.get() {
@@ -46,21 +46,21 @@ impl<S: StateMachine> Applier<S> {
         }
     }
 
-    /// Takes the members that the log begins with, if the state is still the initial state. A backup's snapshot lacks their stores, and the
-    /// next snapshot must have them.
+    /// Sets the membership to the log's initial membership, if the state is still the initial state. A backup's snapshot has no store IDs,
+    /// and the next snapshot must have them.
     pub(crate) fn set_initial_members(&mut self, members: &Membership) {
         if self.applied > Index::ZERO && self.generation == Generation::ZERO {
             self.membership = members.clone();
         }
     }
 
-    /// The state is about to begin a new cluster: a state machine with a state on disk removes the ID of the old cluster.
+    /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new cluster.
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
         self.label_machine()
     }
 
-    /// Takes the origin that a snapshot records.
+    /// Adopts the origin of a snapshot. Fails if the node already has another cluster ID.
     pub(super) fn accept_origin(&self, of_snapshot: Origin) -> Result<(), Failure> {
         let (own, other) = (self.origin.get_or_init(|| of_snapshot).id, of_snapshot.id);
         if own == other {
@@ -72,7 +72,7 @@ impl<S: StateMachine> Applier<S> {
         )))
     }
 
-    /// Takes into account that the origin may have become known since the last entry.
+    /// Updates the version and the state machine's cluster ID, because the origin may have become known since the last entry.
     #[inline]
     pub(super) fn follow_origin(&mut self) -> Result<(), Failure> {
         if !self.version.has_cluster_ids() {
@@ -81,7 +81,8 @@ impl<S: StateMachine> Applier<S> {
         if self.own.is_some() && self.origin.get().is_some() { self.label_machine() } else { Ok(()) }
     }
 
-    /// A cluster that got its ID at its bootstrap has no entry that agrees on cluster IDs.
+    /// Returns the agreed version, raised for a cluster that got its ID at its bootstrap. Such a cluster has no agreement entry for cluster
+    /// IDs.
     fn version_with_origin(&self) -> ClusterVersion {
         let is_from_bootstrap = self.origin.get().is_some_and(|origin| origin.initial.is_some());
         if is_from_bootstrap { self.version.highest(ClusterVersion::BOOTSTRAPPED) } else { self.version }
@@ -93,7 +94,7 @@ impl<S: StateMachine> Applier<S> {
         SnapshotHeader { origin, ..SnapshotHeader::new(self.time, version) }
     }
 
-    /// Has a state machine with a state on disk store the cluster ID, unless it has.
+    /// Stores the cluster ID in a persistent state machine, unless it is stored already.
     pub(super) fn label_machine(&mut self) -> Result<(), Failure> {
         let id = self.cluster_id();
         if self.own.is_some() && id != self.machine_cluster {
@@ -104,7 +105,7 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    /// The ID of the session that this command opens.
+    /// Returns the ID of the session that `command` opens.
     ///
     /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the proposing process is random, so it
     /// distinguishes the sessions of two clusters. All members must derive the same ID, so this needs the agreed version.
@@ -119,17 +120,17 @@ impl<S: StateMachine> Applier<S> {
         SessionId { index: at.index, offset: random.wrapping_add(at.offset) | UNIQUE_BIT }
     }
 
-    /// Whether the state machine still has the state that it was given: it holds the effect of no entry.
+    /// Returns whether the state machine still has the state that was passed to the builder, with no entry applied.
     pub(crate) fn has_given_state(&self) -> bool {
         self.applied == Index::ZERO && !self.is_ahead()
     }
 
-    /// Whether the state machine has stored this cluster's ID, so that its initial state was checked at an earlier start.
+    /// Returns whether the state machine has stored this cluster's ID. If so, an earlier start has checked its initial state.
     pub(crate) fn is_labeled(&self) -> bool {
         self.machine_cluster.is_some() && self.machine_cluster == self.cluster_id()
     }
 
-    /// Describes the state that the state machine was given, also by the checksum that version 0.1.1 compares.
+    /// Returns the digest of the state that was passed to the builder, and the checksum that version 0.1.1 compares.
     pub(crate) fn given_state(
         &self,
         keeps_snapshots: bool,
@@ -142,9 +143,9 @@ impl<S: StateMachine> Applier<S> {
         Ok((InitialState { index, content: self.content_digest()?, ..InitialState::BLANK }, checksum))
     }
 
-    /// Describes the state that was restored from a snapshot.
+    /// Returns the digest of the state that was restored from a snapshot.
     pub(crate) fn restored_state(&self) -> InitialState {
-        // If the state cannot be written, only the same snapshot is equal to it.
+        // If the state cannot be written, it matches only a restore of the same snapshot.
         let content = self.content_digest().unwrap_or(self.stored_digest);
         InitialState { index: self.applied, content, stored: self.stored_digest }
     }

@@ -17,7 +17,7 @@ pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {
 /// Writes a snapshot with the state of `machine`, without sessions and with log time 0.
 ///
 /// # Errors
-/// The error of `out` or of the state machine, or the reason why the state cannot be read back.
+/// The error of `out` or of the state machine, or the reason why the snapshot fails verification.
 pub fn write_initial_snapshot<S: StateMachine>(machine: &S, out: &mut dyn Write) -> io::Result<()> {
     let version = initial_version(machine);
     SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;

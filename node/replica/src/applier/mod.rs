@@ -1,4 +1,4 @@
-//! [`Applier`]: the state machine, and how far it has applied the log.
+//! [`Applier`]: owns the state machine, and applies committed entries to it.
 
 pub(crate) mod divergence;
 pub(crate) mod identity;
@@ -30,7 +30,8 @@ use crate::panics::caught;
 use crate::reply::{Reply, SessionAnswer};
 use crate::snapshot_header::SnapshotHeader;
 
-/// A state machine with its position in the log: applies entries, takes and restores snapshots. Synchronous.
+/// A state machine with its applied index and its client sessions. It applies entries, and takes and restores snapshots. All calls are
+/// synchronous.
 #[derive(Debug)]
 pub struct Applier<S> {
     machine: S,
@@ -40,21 +41,22 @@ pub struct Applier<S> {
     time: LogTime,
     sessions: Sessions,
     divergence: Divergence,
-    /// The version that the members have agreed on, until an entry raises it.
+    /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
     /// The version that this node runs.
     runs: ClusterVersion,
-    /// The last entry that the state machine has persisted, if it persists its state itself. Entries up to there are not applied again.
+    /// The last index that the state machine had persisted at startup, if it persists its own state. Entries up to it are not applied
+    /// again.
     own: Option<Index>,
     origin: SharedOrigin,
     /// The cluster ID that the state machine has stored.
     machine_cluster: Option<ClusterId>,
-    /// The digest of the restored snapshot, if initial members have to compare it.
+    /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise zero.
     stored_digest: [u8; 16],
 }
 
 impl<S: StateMachine> Applier<S> {
-    /// A state machine at the beginning of the log.
+    /// Returns an applier with applied index 0.
     pub fn new(machine: S, members: Membership) -> Self {
         Self {
             own: machine.applied(),
@@ -73,14 +75,15 @@ impl<S: StateMachine> Applier<S> {
         }
     }
 
-    /// Compares digests of the state with the other replicas every so many entries; 0 for never.
+    /// Enables a comparison of state digests with the other replicas every `entries` entries. 0 disables it.
     #[must_use]
     pub fn comparing_every(mut self, entries: u64) -> Self {
         self.divergence = Divergence::new(entries);
         self
     }
 
-    /// The cluster was bootstrapped with these members. If the cluster begins with a state, the log continues behind the snapshot of it.
+    /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state, the applied index moves to the snapshot
+    /// of that state.
     pub fn bootstrapped(&mut self, members: Membership) {
         let initial = self.origin.get().and_then(|origin| origin.initial);
         if let Some(initial) = initial.filter(|_| !members.voters().is_empty()) {
@@ -89,51 +92,51 @@ impl<S: StateMachine> Applier<S> {
         self.membership = members;
     }
 
-    /// A digest of the state for the other replicas, and the entry after which it was computed.
+    /// Takes the state digest that is due to be proposed, with the index of the entry that it follows.
     pub fn take_digest(&mut self) -> Option<(Index, u64)> {
         self.divergence.take_own()
     }
 
-    /// The state, for reading.
+    /// Returns the state machine.
     pub const fn machine(&self) -> &S {
         &self.machine
     }
 
-    /// The state machine, with what was applied to it.
+    /// Returns the state machine, and drops the rest of the applier.
     pub fn into_machine(self) -> S {
         self.machine
     }
 
-    /// Everything up to here is applied.
+    /// Returns the applied index.
     pub const fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The log time of the last applied entry.
+    /// Returns the log time of the last applied entry.
     pub const fn log_time(&self) -> LogTime {
         self.time
     }
 
-    /// The version that the members have agreed on, as of the last applied entry.
+    /// Returns the agreed cluster version as of the last applied entry.
     pub const fn cluster_version(&self) -> ClusterVersion {
         self.version
     }
 
-    /// The version that this node runs.
+    /// Returns the version that this node runs.
     pub(crate) const fn runs(&self) -> ClusterVersion {
         self.runs
     }
 
-    /// Whether the state machine persists its state itself, and is ahead of the replay since the start: its state is later than `applied`.
+    /// Returns whether a persistent state machine is ahead of the entries that were replayed since startup.
     pub(crate) fn is_ahead(&self) -> bool {
         self.own.is_some_and(|own| own > self.applied)
     }
 
-    /// Applies one entry, and passes the reply to each command to `reply`.
+    /// Applies the next entry, and calls `reply` with the response to each command.
     ///
     /// # Errors
-    /// [`Failure`] when the state machine fails or panics, or a command cannot be decoded. The entry then does not
-    /// count as applied, and nothing more may be.
+    /// [`Failure`] if the state machine fails or panics, or if a command cannot be decoded. The entry then counts as not applied, and the
+    /// caller must not apply further entries.
     pub fn apply(&mut self, entry: &Entry, reply: impl FnMut(Reply<S::Response>)) -> Result<(), Failure> {
         if entry.index != self.applied.next() {
             return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
@@ -142,7 +145,7 @@ impl<S: StateMachine> Applier<S> {
         self.follow_origin()?;
         match entry.kind {
             EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => self.agree(entry)?,
-            // The state machine holds it already.
+            // The state machine has already persisted this entry.
             _ if self.own.is_some_and(|own| own >= entry.index) => {}
             EntryKind::Commands => self.apply_commands(entry, reply)?,
             EntryKind::Sessions => self.apply_sessions(entry, reply)?,
@@ -162,7 +165,7 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    /// The members agree on a version, which is in force from the next entry on.
+    /// Applies an agreement entry. Its version takes effect from the next entry on.
     fn agree(&mut self, entry: &Entry) -> Result<(), Failure> {
         let Some(version) = ClusterVersion::agreed_in(entry) else { return Ok(()) };
         self.runs.check(version, &format!("entry {}", entry.index))?;
@@ -174,7 +177,7 @@ impl<S: StateMachine> Applier<S> {
         self.announce_version()
     }
 
-    /// Passes the version in force to the state machine, if there is one: it starts with version 0.
+    /// Passes the agreed version to the state machine, unless it is 0, which every state machine starts with.
     fn announce_version(&mut self) -> Result<(), Failure> {
         let (machine, version) = (&mut self.machine, self.version.machine);
         if version == 0 {
@@ -231,6 +234,7 @@ impl<S: StateMachine> Applier<S> {
         ApplyContext { index: entry.index, offset, time: self.time }
     }
 
+    /// Applies 1 command of a session, and returns its response.
     fn carry_out(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
         let (machine, mut given) = (&mut self.machine, None);
         catch_panic(|| {
@@ -240,7 +244,7 @@ impl<S: StateMachine> Applier<S> {
         given.ok_or_else(|| Failure("the state machine gave no answer".to_owned()))
     }
 
-    /// Carries out a command of a session once, and gives every retry the same answer.
+    /// Applies a session request. A command is applied once, and every retry gets the same response.
     fn apply_in_session(
         &mut self,
         entry: &Entry,
@@ -280,10 +284,10 @@ impl<S: StateMachine> Applier<S> {
         })
     }
 
-    /// The state as it is now.
+    /// Takes a snapshot of the current state.
     ///
     /// # Errors
-    /// [`Failure`] when the state machine panics, or is ahead of the entries that were replayed since the start.
+    /// [`Failure`] if the state machine panics, or is ahead of the entries that were replayed since startup.
     pub fn snapshot(&self) -> Result<PointInTime<S::Snapshot>, Failure> {
         if self.is_ahead() {
             return Err(Failure("the state machine is ahead of the entries replayed so far".to_owned()));
@@ -302,17 +306,17 @@ impl<S: StateMachine> Applier<S> {
         Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofreading })
     }
 
-    /// Replaces the state by a snapshot's. A state machine that has persisted as much itself keeps its state.
+    /// Restores a snapshot. A persistent state machine that has already reached the snapshot's index keeps its state.
     ///
     /// # Errors
-    /// [`Failure`] when the bytes are no snapshot of this state machine.
+    /// [`Failure`] if the bytes are not a snapshot of this state machine.
     pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
         let members = &mark.membership;
         let has_stores = members.members().any(|member| members.store(member).is_some());
         if has_stores || mark.generation != Generation::ZERO {
             return self.read_snapshot(mark, from, true);
         }
-        // The snapshot precedes a bootstrap: its origin is that of the cluster that it was copied from.
+        // The snapshot precedes a bootstrap, so its origin belongs to the cluster that it was copied from.
         if members.voters().len() < 2 {
             return self.read_snapshot(mark, from, false);
         }
@@ -323,6 +327,7 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
+    /// Restores the header, the sessions and the state. `is_own` says whether the snapshot's origin is that of this cluster.
     fn read_snapshot(
         &mut self,
         mark: SnapshotMark,
@@ -361,12 +366,12 @@ const NO_SESSIONS: &str =
 const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its answer";
 
-/// Part of tokio's panic when code waits for a future or a channel on a thread of its runtime.
+/// Part of tokio's panic message for code that blocks on a runtime thread.
 const TOKIO_REFUSES_TO_WAIT: &str = "from within a runtime";
 const NEEDS_THREAD: &str =
     "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
 
-/// Runs code of the state machine's author: a panic there is a failure like any other.
+/// Runs code of the state machine, and converts a panic into a [`Failure`].
 pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     let panicked = |message: String| {
         let remedy = if message.contains(TOKIO_REFUSES_TO_WAIT) { NEEDS_THREAD } else { "" };

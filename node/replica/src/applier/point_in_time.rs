@@ -1,4 +1,4 @@
-//! [`PointInTime`]: a snapshot to be written, with what the node adds to it.
+//! [`PointInTime`]: a snapshot that has been taken but not yet written.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -9,9 +9,9 @@ use crate::applier::proofreading::Proofreading;
 use crate::applier::sessions::SessionsStored;
 use crate::snapshot_header::SnapshotHeader;
 
-/// A state at one point of the log, to be written out.
+/// A snapshot of the state machine and the sessions at one log index, ready to be written.
 pub struct PointInTime<T> {
-    /// What the snapshot covers.
+    /// The last index, its generation and the membership of the snapshot.
     pub mark: SnapshotMark,
     pub(crate) header: SnapshotHeader,
     pub(crate) sessions: SessionsStored,
@@ -20,7 +20,7 @@ pub struct PointInTime<T> {
 }
 
 impl<T> PointInTime<T> {
-    /// Has the state read back whatever its size.
+    /// Makes [`write_to`](Self::write_to) verify the snapshot at any size.
     #[must_use]
     pub fn proofread_any_size(self) -> Self {
         Self { proofreading: Proofreading { any_size: true, ..self.proofreading }, ..self }
@@ -34,10 +34,10 @@ impl<T> fmt::Debug for PointInTime<T> {
 }
 
 impl<T: Snapshot> PointInTime<T> {
-    /// Writes the snapshot: first the node's part, then the state machine's.
+    /// Writes the snapshot: first the header and the sessions, then the state machine's data.
     ///
     /// # Errors
-    /// Whatever the writer reports, or that the state cannot be restored.
+    /// The error of `out`, or the reason why the written state cannot be restored.
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         self.header.write_to(out)?;
         self.sessions.write_to(self.header.time, out)?;

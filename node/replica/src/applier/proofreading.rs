@@ -1,4 +1,4 @@
-//! A snapshot is read back before it replaces the log: an unreadable one is noticed while the log still has everything.
+//! [`Verifier`]: reads a snapshot back as it is written. An unreadable snapshot is then detected before the log is compacted.
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -9,29 +9,30 @@ use tracing::Span;
 
 use crate::applier::catch_panic;
 
-/// The reader gets the bytes in pieces of this size, and so many of them wait for it.
+/// Size in bytes of the chunks that the verifying thread receives.
 const PIECE_BYTES: usize = 64 << 10;
+/// Capacity of the channel to the verifying thread, in chunks.
 const PIECES_MAX: usize = 4;
 
-/// A snapshot up to this size is always read back. A larger one would need too much memory beside the state.
+/// Size in bytes up to which every snapshot is verified. A larger snapshot would need too much memory beside the live state.
 pub(crate) const READ_BACK_BYTES_MAX: usize = 8 << 20;
 
-/// How a snapshot is read back.
+/// Verifies that a state machine can restore the snapshot that it writes.
 #[derive(Clone, Copy)]
 pub(crate) struct Proofreading {
     pub(super) read: fn(u32, &mut dyn Read) -> Result<(), Failure>,
     pub(super) version: u32,
-    /// Also above [`READ_BACK_BYTES_MAX`].
+    /// Whether snapshots above [`VERIFY_BYTES_MAX`] are verified too.
     pub(super) any_size: bool,
 }
 
 impl Proofreading {
-    /// For snapshots of this state machine, in the format of this version.
+    /// Returns a verifier for snapshots of `S` in the format of `version`.
     pub(crate) fn of<S: StateMachine>(version: u32) -> Self {
         Self { read: S::proofread, version, any_size: false }
     }
 
-    /// Writes the state, and fails if it is read back with an error. Without `any_size` it needs no thread, so simulations use it too.
+    /// Writes `state`, and fails if it cannot be read back. Needs no thread unless `any_size` is set, so simulations can use it.
     pub(crate) fn write(self, state: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
         if self.any_size {
             return write_while_reading(state, self, out);
@@ -49,10 +50,10 @@ impl Proofreading {
     }
 }
 
-/// Writes to the storage, and keeps a copy.
+/// A writer that also keeps a copy in memory.
 struct Tee<'a> {
     out: &'a mut dyn Write,
-    /// `None` once it would exceed [`READ_BACK_BYTES_MAX`].
+    /// The bytes written so far. `None` once they exceed [`VERIFY_BYTES_MAX`].
     copy: Option<Vec<u8>>,
 }
 
@@ -75,7 +76,7 @@ impl Write for Tee<'_> {
     }
 }
 
-/// Writes the state, while another thread reads it.
+/// Writes `state` while another thread verifies it.
 fn write_while_reading(
     state: impl Snapshot,
     proofreading: Proofreading,
@@ -100,10 +101,10 @@ fn write_while_reading(
     })
 }
 
-/// Writes to the storage and to the reader.
+/// A writer that also sends its bytes to the verifying thread.
 struct Both<'a> {
     out: &'a mut dyn Write,
-    /// `None` once the reader has ended.
+    /// The channel to the verifying thread. `None` once that thread has ended.
     pieces: Option<SyncSender<Vec<u8>>>,
     piece: Vec<u8>,
 }
@@ -132,7 +133,7 @@ impl Write for Both<'_> {
     }
 }
 
-/// The bytes of a snapshot as they come.
+/// Reads the chunks that a [`ChannelTee`] sends.
 struct Pieces {
     received: Receiver<Vec<u8>>,
     piece: Vec<u8>,

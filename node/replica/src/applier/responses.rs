@@ -1,4 +1,4 @@
-//! Encodes the responses that sessions remember.
+//! Encodes the responses that sessions cache.
 
 use std::cell::RefCell;
 
@@ -6,11 +6,11 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::{ApplyContext, Payload};
 
 thread_local! {
-    /// The cause that this thread logged last. Every command of a kind may fail for the same cause.
+    /// The last encoding error that this thread logged. It suppresses repeats, because every command of a kind may fail alike.
     static LOGGED: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// The bytes of a response. `None` if it cannot be encoded: the client then learns that its command was applied, and the log has the cause.
+/// Encodes a response. On failure, logs the cause and returns `None`. The client then learns only that its command was applied.
 pub(crate) fn encode(response: &impl Payload, at: ApplyContext) -> Option<Bytes> {
     let mut bytes = BytesMut::new();
     let Err(error) = response.encode(&mut bytes) else { return Some(bytes.freeze()) };

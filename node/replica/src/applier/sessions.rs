@@ -1,11 +1,12 @@
-//! [`Sessions`]: which commands of which client were carried out, and their answers.
+//! [`Sessions`]: client sessions, which deduplicate commands and cache their responses.
 //!
-//! A client whose request got no answer cannot know whether it was carried out. If it numbers its commands (session, sequence), it may
-//! retry: the replicas remember their answers. Ongaro's thesis, section 6.3; *Patterns of Distributed Systems*, "Idempotent Receiver".
+//! A client that gets no response cannot know whether its command was applied. If it numbers its commands (session, sequence), it can retry
+//! safely, because the replicas cache the responses. See Ongaro's thesis, section 6.3, and *Patterns of Distributed Systems*, "Idempotent
+//! Receiver".
 //!
-//! This is part of the replicated state: every replica makes the same changes at the same entries, from the log alone. Time is log time.
-//! What is remembered is bounded: by the client, which acknowledges the answers it has; by each session's idle timeout; and by [`Limits`],
-//! which evict the session that would expire first. A command of a session that is gone is refused, never carried out again.
+//! Sessions are replicated state: every replica makes the same changes at the same entries, based only on the log and on log time. The
+//! cache is bounded in 3 ways: the client acknowledges responses, each session has an idle timeout, and [`Limits`] evict the session that
+//! would expire first. A command of an expired session is rejected, and never applied again.
 
 mod stored;
 #[cfg(test)]
@@ -19,23 +20,23 @@ use consensus_api::{LogTime, SessionId};
 
 pub(crate) use crate::applier::sessions::stored::SessionsStored;
 
-/// Bounds on what is remembered. All replicas of a log must share them, in every version, to forget at the same entries.
+/// Bounds on the session table. They must be equal on all replicas and in all releases, so that replicas evict at the same entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Limits {
-    /// Sessions.
+    /// Maximum number of sessions.
     pub(crate) sessions_max: usize,
-    /// All answers together, with their overhead.
+    /// Maximum bytes of all cached responses, including their overhead.
     pub(crate) answers_bytes_max: usize,
-    /// One answer. For a larger one, the replicas remember only that the command was carried out.
+    /// Maximum bytes of a cached response. For a larger response, the replicas record only that the command was applied.
     pub(crate) answer_bytes_max: usize,
-    /// How far the numbers of a session's commands may reach beyond the lowest unacknowledged one.
+    /// Maximum distance of a sequence number from the session's lowest unacknowledged sequence number.
     pub(crate) window: u64,
-    /// The longest idleness that a session may ask for, in milliseconds.
+    /// Maximum idle timeout that a session may request, in milliseconds.
     pub(crate) idle_max_ms: u64,
 }
 
 impl Limits {
-    /// The bounds in force.
+    /// The limits that all replicas use.
     pub(crate) const IN_FORCE: Self = Self {
         sessions_max: 65_536,
         answers_bytes_max: 64 << 20,
@@ -45,16 +46,16 @@ impl Limits {
     };
 }
 
-/// The overhead of remembering an answer.
+/// Bytes that each cached response counts in addition to its length.
 const ANSWER_OVERHEAD_BYTES: usize = 64;
 
-/// All sessions of a replica.
+/// The session table of a replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Sessions {
     limits: &'static Limits,
-    /// Shared with snapshots being written: taking one copies the table, not the answers.
+    /// The sessions by ID. They are shared with snapshots in progress, so a snapshot copies the table but not the responses.
     table: BTreeMap<SessionId, Arc<Session>>,
-    /// The same sessions by the time at which they end.
+    /// The sessions by expiry time.
     by_end: BTreeSet<(LogTime, SessionId)>,
     answers_bytes: usize,
 }
@@ -63,18 +64,18 @@ pub(crate) struct Sessions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Session {
     idle_max_ms: u64,
-    /// It ends when log time passes this.
+    /// The session expires when log time passes this value.
     ends: LogTime,
-    /// The client has all answers below this number.
+    /// The client has received all responses below this sequence number.
     acknowledged: u64,
     answers: BTreeMap<u64, Remembered>,
 }
 
-/// What is remembered of a command that was carried out.
+/// The cached result of an applied command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Remembered {
     Answer(Bytes),
-    /// It was too large to keep.
+    /// The response was too large to cache, or could not be encoded.
     TooLarge,
 }
 
@@ -84,20 +85,20 @@ impl Remembered {
     }
 }
 
-/// What to do with a command that came in a session.
+/// The result of looking up a command in its session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Receipt {
-    /// It is new: carry it out, and [`remember`](Sessions::remember) the answer.
+    /// The command is new. The caller applies it, and passes the response to [`Sessions::cache_response`].
     New,
-    /// It was carried out before, and answered this.
+    /// The command was applied before, with this response.
     Repeated(Bytes),
-    /// It was carried out before; the answer was too large to be remembered.
+    /// The command was applied before, and its response is not cached.
     CarriedOut,
-    /// The client has acknowledged it, so it no longer waits for the answer. It may have been carried out before.
+    /// The client has acknowledged this sequence number, and no longer waits for a response. The command may have been applied.
     Acknowledged,
-    /// It must not be carried out.
+    /// The command must not be applied, for this reason.
     Refused(&'static str),
-    /// There is no such session.
+    /// The session does not exist.
     Unknown,
 }
 
@@ -108,7 +109,7 @@ impl Sessions {
         Self { limits, table: BTreeMap::new(), by_end: BTreeSet::new(), answers_bytes: 0 }
     }
 
-    /// Opens a session. If there are too many, the one that would end first is evicted.
+    /// Opens a session. If the table is full, evicts the session that would expire first.
     pub(crate) fn open(&mut self, id: SessionId, idle_max_ms: u64, now: LogTime) {
         self.expire(now);
         while self.table.len() >= self.limits.sessions_max {
@@ -121,13 +122,13 @@ impl Sessions {
         self.table.insert(id, Arc::new(session));
     }
 
-    /// Ends a session, if it is there.
+    /// Closes a session, if it exists.
     pub(crate) fn close(&mut self, id: SessionId, now: LogTime) {
         self.expire(now);
         self.end(id);
     }
 
-    /// A command came in. Using a session keeps it alive.
+    /// Looks up a command, extends its session's timeout, and drops the responses below `acknowledged`.
     pub(crate) fn receive(
         &mut self,
         id: SessionId,
@@ -158,8 +159,8 @@ impl Sessions {
         }
     }
 
-    /// The command was carried out, with this answer; `None` if that cannot be encoded. If all answers together take too much, other
-    /// sessions are evicted. If that is not enough, the answer itself is not kept.
+    /// Caches the response to an applied command. `response` is `None` if it could not be encoded. If the cache is full, other sessions are
+    /// evicted. If that does not free enough space, the response is not cached.
     pub(crate) fn remember(&mut self, id: SessionId, sequence: u64, answer: Option<Bytes>) {
         let Limits { answers_bytes_max: bytes_max, answer_bytes_max, .. } = *self.limits;
         let answer = answer.filter(|answer| answer.len() <= answer_bytes_max);
@@ -174,7 +175,7 @@ impl Sessions {
         assert!(before.is_none(), "a command is carried out once in its session");
     }
 
-    /// Ends the sessions that were idle for too long.
+    /// Removes the sessions whose idle timeout has passed.
     fn expire(&mut self, now: LogTime) {
         while let Some((ends, id)) = self.by_end.first().copied()
             && ends < now
@@ -183,7 +184,7 @@ impl Sessions {
         }
     }
 
-    /// Ends the session that would end first, other than `spared`. Returns whether there was one.
+    /// Evicts the session that would expire first, except `spared`. Returns whether there was such a session.
     fn end_first(&mut self, spared: Option<SessionId>) -> bool {
         let first = self.by_end.iter().map(|(_, id)| *id).find(|id| Some(*id) != spared);
         first.is_some_and(|id| self.end(id))

@@ -1,4 +1,4 @@
-//! The applier by hand: entries in, replies and snapshots out.
+//! Tests of [`Applier`]: applying entries, sessions, snapshots and persistent state machines.
 
 mod proofreading;
 mod upgrades;
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::*;
 use crate::fixtures::voters;
 
+/// Adds up its commands, and records their log times. Panics on command 13.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Sum(u64, Vec<u64>);
 
@@ -83,7 +84,7 @@ fn a_panic_or_an_undecodable_command_fails_and_is_not_skipped() {
     assert!(failure.0.contains("another version of it wrote them"), "{failure}");
 }
 
-/// Entry 1, then 3: a gap. Entry 1 again: a repetition. Neither is carried out, and the one that follows still is.
+/// Entry 3 after entry 1 is a gap, and entry 1 again is a duplicate. Both are rejected, and entry 2 is still applied.
 #[test]
 fn an_entry_that_does_not_follow_is_refused_and_changes_nothing() {
     let mut applier = applier();
@@ -144,7 +145,7 @@ fn a_repeated_command_is_answered_the_same_bytes_also_out_of_a_snapshot_and_neve
     assert_eq!(one.machine().0, 12, "never a silent second time");
 }
 
-/// A command takes out that much, or is answered with an error if the purse holds less; 0 fills it up.
+/// A balance. A command withdraws its amount, or returns an error if the balance is too low. Command 0 refills the balance.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Purse {
     left: u64,
@@ -164,7 +165,7 @@ impl StateMachine for Purse {
     snapshot_with_serde!();
 }
 
-/// An error of the state machine is an answer like any other: by now the command would succeed, and it is not tried.
+/// An error response is cached like any other response. The retry would succeed by now, but it is not applied.
 #[test]
 fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_never_carried_out_again() {
     let purse = || Applier::new(Purse::default(), voters(&[1]));
@@ -196,7 +197,7 @@ fn a_snapshot_from_before_there_were_sessions_is_understood() {
     assert_eq!((applier.machine().0, applier.applied()), (12, Index(9)));
 }
 
-/// Persists its state itself, one entry at a time.
+/// A state machine that persists its own state after each entry.
 #[derive(Default)]
 struct Kept {
     upto: Index,
@@ -253,7 +254,7 @@ fn what_a_state_machine_keeps_itself_is_not_applied_again() {
     let mut answers = Vec::new();
     for (index, commands) in [(1, &[1][..]), (2, &[2]), (3, &[4, 8])] {
         applier.apply(&entry(index, 0, commands), |reply| answers.push(reply)).unwrap();
-        // As of entry 1 its state is that of entry 2: a member that restored it there would apply 2 again.
+        // At entry 1 the state already includes entry 2. A member that restored such a snapshot would apply entry 2 twice.
         assert_eq!(applier.snapshot().is_ok(), index >= 2, "entry {index}");
     }
     assert_eq!(answers, [7, 15].map(Reply::Answer));

@@ -4,48 +4,49 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, Membership, MembershipError, MessageError, NodeId, StoreId};
 
-/// Ids of admin requests have this bit set, those of proposals never.
+/// Bit that is set in the sequence number of every admin request, and of no proposal.
 pub(crate) const ADMIN: u64 = 1 << 63;
-/// Ids of forced admin requests have this bit set, too. A leader that does not know the bit treats them as usual.
+/// Bit that is set in the sequence number of a forced admin request. A leader of an older release ignores it.
 pub(crate) const FORCED: u64 = 1 << 62;
-/// The id of the leader's own request to record the members' addresses. No caller waits for it.
+/// Sequence number of the leader's own request to record the members' addresses. No caller waits for it.
 pub(crate) const ADDRESSES: u64 = ADMIN | FORCED;
 
-/// An operator's request: a change rather than a membership. The leader applies it to the current members, so that none undoes another.
+/// An operator's request to change the membership or the leader. The leader applies each request to its current membership, so concurrent
+/// requests do not undo each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AdminRequest {
-    /// Adds a member without a vote, at this address (empty: unknown).
+    /// Adds a learner.
     AddLearner {
-        /// The node.
+        /// The new member.
         node: NodeId,
-        /// Its address.
+        /// The member's address. Empty if it is unknown.
         address: String,
     },
-    /// Gives a member a vote, once it has caught up.
+    /// Promotes a learner to a voter, once it has caught up.
     Promote {
-        /// The node.
+        /// The learner.
         node: NodeId,
     },
     /// Removes a member.
     Remove {
-        /// The node.
+        /// The member.
         node: NodeId,
     },
     /// Changes a member's address.
     SetAddress {
-        /// The node.
+        /// The member.
         node: NodeId,
-        /// Its address.
+        /// The new address.
         address: String,
     },
-    /// Readmits a member that lost the data on its disk. First a voter loses its vote, and is still known by its old disk. Once that is
-    /// committed, the same request replaces the old disk by the new one.
+    /// Readmits a member that lost its data, in 2 steps. The first request demotes a voter to a learner, and keeps its old store ID. Once
+    /// that is committed, the same request replaces the old store ID with the new store ID.
     Readmit {
-        /// The node.
+        /// The member.
         node: NodeId,
-        /// The disk it had. If it has another by then, the request is late, and has no effect.
+        /// The lost store. If the membership records another store by now, the request is stale and has no effect.
         lost: StoreId,
-        /// The disk it has now.
+        /// The new store.
         store: StoreId,
     },
     /// Replaces all members, with their addresses.
@@ -55,7 +56,7 @@ pub enum AdminRequest {
     },
     /// Transfers leadership to another member.
     Transfer {
-        /// That member; `None` for the one that the leader chooses.
+        /// The new leader. With `None`, the current leader chooses.
         to: Option<NodeId>,
     },
 }
@@ -63,17 +64,17 @@ pub enum AdminRequest {
 /// The outcome of an admin request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum AdminOutcome {
-    /// It is done.
+    /// The request took effect.
     Done,
-    /// It did not take effect, and may be retried.
+    /// The request did not take effect, and may be retried.
     NotTaken,
-    /// It did not take effect, for this reason.
+    /// The request was rejected for this reason.
     Refused(String),
-    /// It is unknown whether it took effect.
+    /// The request may or may not have taken effect.
     Unknown,
 }
 
-/// See [`AdminRequest::forced`].
+/// The effective index that marks a membership as forced. See [`AdminRequest::forced`].
 const FORCED_MARK: Index = Index(u64::MAX);
 
 const ADD_LEARNER: u8 = 1;
@@ -85,10 +86,10 @@ const TRANSFER: u8 = 6;
 const READMIT: u8 = 7;
 
 impl AdminRequest {
-    /// The membership that this request makes of the current one; `None` if it changes none.
+    /// Applies this request to the membership `to`. Returns `None` if the request is not a membership change.
     ///
     /// # Errors
-    /// A sentence that says what is wrong and what to do.
+    /// A message with the problem and the remedy.
     pub(crate) fn apply(&self, to: &Membership) -> Result<Option<Membership>, String> {
         let build = |voters: &[NodeId], learners: &[NodeId]| {
             let built = Membership::new(voters.iter().copied(), [], learners.iter().copied());
@@ -135,7 +136,7 @@ impl AdminRequest {
                     if loses_vote { to.with_return_of(*node) } else { to.with_store(*node, *store) };
                 changed.map_err(words)?
             }
-            // It may be older than a member's new disk. Only the cluster knows which disk is whose.
+            // The caller's store IDs may be stale, so use those of the current membership.
             Self::Replace { membership } => on_any_disk(membership).with_member_info_of(to),
             Self::Transfer { .. } => return Ok(None),
         };
@@ -143,13 +144,13 @@ impl AdminRequest {
         Ok(Some(changed))
     }
 
-    /// These members, whichever of them answer. On its way from a handle to the replica, such a request is marked by an index at which no
-    /// caller can have a change take effect: only engines choose that index.
+    /// Returns a request that replaces the membership without a quorum check. Between the handle and the replica, the request is marked by
+    /// a reserved effective index. Callers cannot set that index, because only engines choose it.
     pub fn forced(membership: Membership) -> Result<Self, MembershipError> {
         Ok(Self::Replace { membership: membership.with_effect_from([], FORCED_MARK)? })
     }
 
-    /// The request itself, and whether it is [forced](Self::forced).
+    /// Removes the mark of a [forced](Self::forced) request. Returns the request, and whether it was forced.
     pub(crate) fn split_forced(self) -> (Self, bool) {
         match self {
             Self::Replace { membership } if membership.effective_from() == Some(FORCED_MARK) => {
@@ -230,7 +231,7 @@ impl AdminOutcome {
     }
 }
 
-/// Refuses to give a member the address of another one: connections to one of them would reach the other.
+/// Rejects a change that gives a member the address of another member. Connections to the first would reach the second.
 pub(crate) fn check_addresses(changed: &Membership, before: &Membership) -> Result<(), String> {
     for node in changed.members() {
         let Some(address) = changed.address(node).filter(|address| before.address(node) != Some(address))
@@ -251,7 +252,7 @@ fn at_the_same_place(node: NodeId, other: NodeId, address: &str) -> String {
     )
 }
 
-/// The same members at the same addresses, without their disks.
+/// Returns the same members and addresses without their store IDs.
 pub fn on_any_disk(members: &Membership) -> Membership {
     members.members().fold(members.clone(), |described, node| {
         described.clone().with_store(node, StoreId::default()).unwrap_or(described)
@@ -309,13 +310,13 @@ mod tests {
         );
         let both = members(&[1, 2, 3], &[]).with_address(NodeId(1), "b").unwrap();
         assert!(refused(AdminRequest::Replace { membership: both }).contains("give node 1"));
-        // Equal addresses that an earlier version accepted can be corrected, and block nothing else.
+        // Duplicate addresses that an earlier release accepted can be corrected, and do not block other changes.
         let alike = now.with_address(NodeId(3), "b").unwrap();
         assert!(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }.apply(&alike).is_ok());
         assert!(AdminRequest::Promote { node: NodeId(3) }.apply(&alike).is_ok());
     }
 
-    /// No member may count the promises of the damaged disk, or the messages of the new one, before that is certain.
+    /// Until the demotion is committed, no member may count the promises of the damaged store or the messages of the new store.
     #[test]
     fn a_voter_on_another_disk_loses_its_vote_before_that_disk_is_its_own() {
         let (node, old, new) = (NodeId(2), StoreId(7), StoreId(8));

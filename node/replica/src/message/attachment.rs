@@ -1,16 +1,16 @@
-//! [`Attachment`]: the entries, or the piece of a snapshot, behind a message between nodes.
+//! [`Attachment`]: the entries or the snapshot chunk that follow a peer message.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::record::run::{self, Run};
 use consensus_api::{Entry, RecordError, record};
 
-/// The bytes before a run.
+/// Size in bytes of the header before each run.
 const RUN_HEAD_BYTES: usize = 6;
 
-/// Entries, or a piece of a snapshot, or nothing.
+/// The payload of a peer message: entries, a snapshot chunk, or nothing.
 ///
-/// A single entry, the usual case, has its header apart: so it is sent as it is in memory, and its body is never copied. Several are
-/// [runs](record::run), as in a log. Each run follows its length (u32) and the number of entries after its first (u16).
+/// A single entry, which is the usual case, keeps its header separate, so its body is never copied. Several entries are encoded as
+/// [runs](record::run), like in the log. Each run follows its length (`u32`) and the number of entries after its first entry (`u16`).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Attachment {
     header: Option<[u8; record::HEADER_BYTES]>,
@@ -18,11 +18,12 @@ pub(crate) struct Attachment {
 }
 
 impl Attachment {
+    /// Returns the attachment for a single entry, without copying the body.
     pub(crate) fn of(entry: &Entry) -> Self {
         Self { header: Some(record::header(entry)), bytes: entry.body.clone() }
     }
 
-    /// All of these entries. `out` is a scratch buffer.
+    /// Encodes several entries. `out` is a scratch buffer.
     pub(crate) fn of_many<'a>(entries: impl Iterator<Item = &'a Entry>, out: &mut BytesMut) -> Self {
         let mut entries = entries.peekable();
         while let Some(first) = entries.next() {
@@ -37,12 +38,12 @@ impl Attachment {
         out.split().freeze().into()
     }
 
-    /// Entries, of which the first one's header came separately.
+    /// Returns received entries whose first header arrived separately.
     pub(crate) const fn behind(header: [u8; record::HEADER_BYTES], bytes: Bytes) -> Self {
         Self { header: Some(header), bytes }
     }
 
-    /// The most bytes that this entry takes among others.
+    /// Returns the maximum number of bytes that `entry` takes in an attachment.
     pub(crate) fn room_for(entry: &Entry) -> usize {
         RUN_HEAD_BYTES + entry.record_len()
     }
@@ -51,12 +52,12 @@ impl Attachment {
         self.header.map_or(0, |header| header.len()) + self.bytes.len()
     }
 
-    /// Whether a header is apart from the other bytes.
+    /// Returns whether the first entry's header is separate from the other bytes.
     pub(crate) const fn has_header(&self) -> bool {
         self.header.is_some()
     }
 
-    /// Appends the separate header to `out`, if there is one. Returns the rest.
+    /// Appends the separate header, if any, to `out`. Returns the remaining bytes.
     pub(crate) fn split(self, out: &mut BytesMut) -> Bytes {
         if let Some(header) = self.header {
             out.put_slice(&header);
@@ -64,7 +65,7 @@ impl Attachment {
         self.bytes
     }
 
-    /// Appends the entries in it to `out`. Each is checked.
+    /// Decodes the entries, verifies their checksums, and appends them to `out`.
     pub(crate) fn entries(mut self, out: &mut Vec<Entry>) -> Result<(), RecordError> {
         if let Some(header) = self.header {
             out.push(record::decode_behind(&header, &mut self.bytes)?);
@@ -78,7 +79,7 @@ impl Attachment {
         Ok(())
     }
 
-    /// Its bytes, if they are not entries.
+    /// Returns the bytes of an attachment that holds no entries.
     pub(crate) fn into_bytes(self) -> Bytes {
         self.bytes
     }
@@ -90,7 +91,7 @@ impl From<Bytes> for Attachment {
     }
 }
 
-/// Takes a run off the front. Returns it, and the number of entries after its first.
+/// Splits the first run off `bytes`. Returns the run, and the number of entries after its first entry.
 fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
     let short = |have, need| Err(RecordError::Short { have, need });
     if bytes.len() < RUN_HEAD_BYTES {

@@ -6,9 +6,9 @@ use consensus_api::{Frame, Index, Message};
 
 use crate::message::peer_message::PeerMessage;
 
-/// What a frame between nodes says, and which entries go with it, if any do. `M` are the messages of the engine.
+/// Returns a description of a peer frame, and the index range of its entries, if any. `M` is the engine's message type.
 ///
-/// For recordings of a simulated run. The words may change with any release.
+/// The simulator uses it for recordings. The wording may change in any release.
 pub fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {
     let (message, attachment) = match PeerMessage::<M>::open(frame) {
         Ok((_, message, attachment)) => (message, attachment),

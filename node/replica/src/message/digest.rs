@@ -1,9 +1,9 @@
-//! The digest of a replica's state, as an entry of kind [`Digest`](consensus_api::EntryKind::Digest) reports it.
+//! The encoding of a [`Digest`](consensus_api::EntryKind::Digest) entry, which reports the digest of a replica's state.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use consensus_api::Index;
 
-/// The body of an entry that reports the digest of the state after entry `index`.
+/// Returns the body of an entry that reports the digest of the state after entry `index`.
 pub(crate) fn encode(index: Index, digest: u64) -> Bytes {
     let mut body = BytesMut::with_capacity(16);
     body.put_u64_le(index.0);

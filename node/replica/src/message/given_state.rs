@@ -1,6 +1,7 @@
 //! [`GivenState`]: the checksum of an initial state that members of version 0.1.1 compare.
 //!
-//! It counts how often each byte occurs, so it misses differences in order. It is compared only in a bootstrap with such members.
+//! The checksum counts how often each byte value occurs, so it misses differences in order. It is used only in a bootstrap with such
+//! members.
 
 use std::io::{self, Write};
 
@@ -11,7 +12,7 @@ use consensus_api::Snapshot;
 pub(crate) struct GivenState {
     /// The length of the snapshot.
     pub(crate) bytes: u64,
-    /// The sum of a number for each byte of the snapshot.
+    /// The sum of [`BYTE_WEIGHTS`] over all bytes of the snapshot.
     pub(crate) sum: u64,
 }
 
@@ -22,12 +23,13 @@ impl GivenState {
         Ok(if checksum.is_blank { Self::default() } else { checksum.state })
     }
 
-    /// Whether the snapshot has only zeros: its numbers are 0 and its lists are empty.
+    /// Returns whether the snapshot consists only of zeros, which means that its numbers are 0 and its lists are empty.
     pub(crate) fn is_blank(self) -> bool {
         self == Self::default()
     }
 }
 
+/// A writer that computes a [`GivenState`].
 struct Checksum {
     state: GivenState,
     is_blank: bool,
@@ -49,7 +51,7 @@ impl Write for Checksum {
     }
 }
 
-/// A number for each byte, so far from each other that their sum tells how often each occurred.
+/// A pseudorandom weight for each byte value. The sum of the weights identifies how often each value occurs.
 const NUMBERS: [u64; 256] = {
     let (mut numbers, mut byte) = ([0; 256], 0);
     while byte < 256 {

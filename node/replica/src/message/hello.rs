@@ -1,4 +1,4 @@
-//! [`Hello`]: what a node tells a peer about its cluster.
+//! [`Hello`]: the handshake data that identifies a node's cluster.
 
 use bytes::{Buf, BufMut, BytesMut, TryGetError};
 
@@ -6,16 +6,16 @@ use crate::message::attachment::Attachment;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, get_option, put_option};
 
-/// The cluster of the sender. It is the attachment of the messages about stores. Versions before 0.1.2 ignore that attachment and send
-/// none, so a missing hello identifies them.
+/// The sender's cluster identity. It is attached to the messages about stores. Versions before 0.1.2 ignore the attachment and do not send
+/// it, so a missing hello identifies them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) origin: Option<Origin>,
     /// The state that the sender is about to bootstrap a cluster with.
     pub(crate) initial: Option<InitialState>,
-    /// The sender holds no data of any cluster.
+    /// Whether the sender holds no data of any cluster.
     pub(crate) is_empty: bool,
-    /// All other initial members have answered the sender with a hello and with the same initial state.
+    /// Whether all other initial members have responded to the sender with a hello and with the same initial state.
     pub(crate) is_ready: bool,
 }
 
@@ -28,7 +28,7 @@ impl Hello {
         out.freeze().into()
     }
 
-    /// `None` for an empty attachment. Later versions may append bytes.
+    /// Decodes a hello, or returns `None` for an empty attachment. Later releases may append bytes.
     pub(crate) fn of(attachment: Attachment) -> Result<Option<Self>, TryGetError> {
         let from = &mut attachment.into_bytes();
         let Ok(flags) = from.try_get_u8() else { return Ok(None) };

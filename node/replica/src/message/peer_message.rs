@@ -17,64 +17,66 @@ use crate::message::given_state::GivenState;
 pub(crate) use crate::message::peer_message::clocks::{ClockMessage, ClockReading};
 pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
 
-/// Set in the first byte of a head that ends with the header of the first entry. The frame's body begins with that entry's body.
+/// Flag in the first byte of a frame's head: the head ends with the first entry's header, and the frame's body begins with that entry's
+/// body.
 const HEADER_APART: u8 = 0x80;
 
-/// A message between nodes. The first byte of a frame's head is its kind. Then comes the sender's disk, because a member's message counts
-/// only if it comes from the disk that the membership records for it.
+/// A message between nodes. A frame's head begins with the message kind (1 byte) and the sender's store ID. A member's message is accepted
+/// only from the store that the membership records for the member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum PeerMessage<M> {
     /// A message of the engine, with or without entries.
     Engine(M),
-    /// An entry for the leader of this generation, and for no other node.
+    /// A proposal that is forwarded to the leader of `generation`. No other node may accept it.
     Forward { generation: Generation },
-    /// A forwarded entry was not taken, and never will be.
+    /// A forwarded proposal was not accepted, and never will be.
     ForwardRefused { incarnation: Incarnation, sequence: u64, reason: ForwardRefusal },
-    /// Asks the leader for a read index, for a read of this incarnation; from the leader's lease, if `lease` is set.
+    /// Requests a read index from the leader. With `lease`, the leader may use its lease.
     Read { incarnation: Incarnation, id: ReadId, lease: bool },
-    /// The index for that read of that incarnation; `None` if it was refused.
+    /// The response to a `Read`. `index` is `None` if the read was rejected.
     ReadAnswer { incarnation: Incarnation, id: ReadId, index: Option<Index> },
-    /// A question or an answer about clocks.
+    /// A clock query or its response.
     Clocks(ClockMessage),
-    /// An operator's admin request, for the leader of this generation, and for no other node.
+    /// An admin request for the leader of `generation`. No other node may accept it.
     AdminRequest { generation: Generation, incarnation: Incarnation, sequence: u64, request: AdminRequest },
-    /// The outcome of that admin request of that incarnation.
+    /// The outcome of an `AdminRequest`.
     AdminRequestEnded { incarnation: Incarnation, sequence: u64, outcome: AdminOutcome },
-    /// A piece of a snapshot, which is `total` bytes long.
+    /// A chunk of a snapshot of `total` bytes.
     Chunk { mark: SnapshotMark, total: u64, offset: u64 },
-    /// The receiver of that snapshot has it up to `offset`; `offset == total` once it is installed.
+    /// Acknowledges the snapshot at `index` up to `offset`. `offset` equals the total length once the snapshot is installed.
     ChunkTaken { index: Index, offset: u64 },
-    /// The leader asks a follower to send its newest snapshot to that member, if it covers the log up to `least`.
+    /// The leader asks a follower to send its newest snapshot to `to`, if that snapshot reaches index `least`.
     SnapshotDelegated { to: NodeId, least: Index },
-    /// The follower reports on the snapshot for that member.
+    /// A follower reports the progress of a delegated snapshot transfer to `to`.
     SnapshotProgress { to: NodeId, progress: TransferProgress },
-    /// Asks which disk the receiver has recorded for the sender. Its attachment is a [hello](crate::message::hello).
+    /// Asks which store the receiver has recorded for the sender. The attachment is a [hello](crate::message::hello).
     StoreQuery,
-    /// Only a hello: the answer of a node that has no verdict. Versions before 0.1.2 drop it.
+    /// The response of a node that has no verdict. It carries only a hello. Versions before 0.1.2 drop it.
     Hello,
-    /// The answer to a [`StoreQuery`](Self::StoreQuery) of that disk, or to any other message from it. Its attachment is a hello.
+    /// The response to a [`StoreQuery`](Self::StoreQuery) or to any other message from the store `asked`. The attachment is a hello.
     StoreVerdict { asked: StoreId, verdict: StoreVerdict },
-    /// A disk that replaces that damaged one asks to be readmitted as its member's.
+    /// A store that replaces the damaged store `lost` requests readmission.
     Readmit { lost: StoreId },
-    /// The sender's version, and whether it asks for the receiver's. `form` is the digest of the form of its commands, 0 if that is
-    /// unknown. Members of the first release take this for a message to an earlier disk of theirs, and drop it.
+    /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the sender's command schema, or 0 if that is
+    /// unknown. Release 0.1.0 reads this message as a verdict for another store, and drops it.
     Version { version: ClusterVersion, asks: bool, form: u32 },
-    /// The state that this initial member was given. Members of the first release drop it in the same way.
+    /// The checksum of the sender's initial state. Release 0.1.0 reads this message as a verdict for another store, and drops it.
     GivenState(GivenState),
-    /// States of that store, in the body: its history if it is the sender's store, else the highest state that the sender has seen of it.
+    /// Durable states of the store `of`, in the body. For the sender's own store, they are its history. For another store, the body is the
+    /// highest state that the sender has seen.
     DurableStates { of: StoreId },
-    /// Asks for the members' addresses. Sent only to nodes that have reported their version: the first release could not read it.
+    /// Requests the members' addresses. Release 0.1.0 cannot decode it, so it is sent only to nodes that have reported their version.
     MembersWanted,
-    /// The answer: the members, with their addresses.
+    /// The response to `MembersWanted`: the members with their addresses.
     Members(Membership),
-    /// The form of the sender's commands, for a member whose commands have another, and which has reported its version.
+    /// The sender's command schema. It is sent to a member that has reported its version and has a different schema.
     PayloadSchema(PayloadSchema),
 }
 
-/// A message that is not the engine's.
+/// A peer message that does not come from the engine.
 pub(crate) type NodeMessage = PeerMessage<NoMessage>;
 
-/// There is none.
+/// The uninhabited engine message type of a [`NodeMessage`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum NoMessage {}
 
@@ -95,15 +97,15 @@ impl Message for NoMessage {
 /// The progress of a snapshot that a follower sends on behalf of a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TransferProgress {
-    /// It is being sent.
+    /// The snapshot is being sent.
     UnderWay,
-    /// It has arrived, and covers the log up to here.
+    /// The snapshot has arrived, and covers the log up to this index.
     Sent(Index),
-    /// It will not arrive.
+    /// The transfer has failed.
     Failed,
 }
 
-/// Why a forwarded entry was not taken.
+/// The reason why a forwarded proposal was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum ForwardRefusal {
@@ -140,7 +142,7 @@ impl<M: Message> PeerMessage<M> {
         }
     }
 
-    /// Whether it only tells of versions or addresses, and so may be taken before the handshake.
+    /// Returns whether the message concerns only versions or addresses. Such messages are accepted before the handshake.
     pub(crate) const fn is_discovery(&self) -> bool {
         matches!(self, Self::Version { .. } | Self::PayloadSchema(_) | Self::MembersWanted | Self::Members(_))
     }
@@ -172,7 +174,7 @@ impl<M: Message> PeerMessage<M> {
         }
     }
 
-    /// The frame with this message and its attachment, from the disk `store`. `out` is a scratch buffer.
+    /// Encodes this message and its attachment as a frame from `store`. `out` is a scratch buffer.
     pub(crate) fn seal(&self, store: StoreId, attachment: Attachment, out: &mut BytesMut) -> Frame {
         out.put_u8(self.kind() | if attachment.has_header() { HEADER_APART } else { 0 });
         out.put_u128_le(store.0);
@@ -249,7 +251,7 @@ impl<M: Message> PeerMessage<M> {
         }
     }
 
-    /// Reads a frame: the sender's disk, the message, and its attachment.
+    /// Decodes a frame into the sender's store ID, the message and its attachment.
     pub(crate) fn open(Frame { mut head, body }: Frame) -> Result<(StoreId, Self, Attachment), MessageError> {
         let kind = head.try_get_u8()?;
         let store = StoreId(head.try_get_u128_le()?);

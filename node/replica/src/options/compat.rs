@@ -1,4 +1,4 @@
-//! [`Options`]: the options of a node in the form of release 0.1.0. The runtime converts them to a [`NodeConfig`].
+//! Deprecated names of earlier releases. [`Options`] is converted to a [`NodeConfig`] before the runtime reads it.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 
@@ -9,20 +9,18 @@ use consensus_api::{FlowLimits, OptionError, StartError, Timing};
 
 use crate::options::{ApplyOn, NodeConfig, SnapshotSource};
 
-/// When the node takes a snapshot, and how much log it keeps behind it.
+/// The options for snapshots and log compaction in release 0.1.0. Each field is the option of the same name in [`NodeConfig`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 #[deprecated(note = "use `NodeConfig`")]
 pub struct CompactionPolicy {
-    /// A snapshot is taken once this many bytes of log were applied since the last one. 64 MiB by default; 0 means never.
+    /// See [`NodeConfig::snapshot_every_bytes`].
     pub snapshot_every_bytes: u64,
-    /// A snapshot is also taken once this many entries (batches) were applied since the last one. 100,000 by default; 0 switches that off.
+    /// See [`NodeConfig::snapshot_every_entries`].
     pub snapshot_every_entries: u64,
-    /// Bytes of log kept behind a snapshot, give or take a sixteenth, so that a briefly absent follower needs none. 16 MiB by default.
+    /// See [`NodeConfig::keep_bytes`].
     pub keep_bytes: u64,
-    /// The most bytes of log that are kept while a member needs them: one that is being sent a snapshot, or the log after it. Choose more
-    /// than is written while a snapshot crosses the slowest link. Otherwise the member there is sent one after the other, and never catches
-    /// up. Absent members cost nothing, and a full disk keeps only `keep_bytes`. 1 GiB by default; below `keep_bytes` it is ignored.
+    /// See [`NodeConfig::keep_bytes_max`].
     pub keep_bytes_max: u64,
 }
 
@@ -32,61 +30,48 @@ impl Default for CompactionPolicy {
     }
 }
 
-/// Options of a node, for programs that write them out field by field. So no field can be added: [`NodeConfig`] has all, and setters. A
-/// value outside of its range is refused at the start; where no range is stated, any value is valid.
+/// The options of a node in release 0.1.0. Programs construct this struct field by field, so no field can be added. The defaults and ranges
+/// are those of [`NodeConfig`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 #[deprecated(note = "use `NodeConfig`")]
 pub struct Options {
-    /// Heartbeats and elections. `heartbeat`: 1 ms or more, 100 ms by default. `election_timeout_min`: at least twice that, 1 s by default.
-    /// `election_timeout_max`: from there to 1,000,000 days, 2 s by default.
+    /// See [`NodeConfig::timing`].
     pub timing: Timing,
-    /// Limits for entries on their way to a peer. `inflight_frames_max`: 1 or more, 4 by default. `inflight_bytes_max`: 1 or more, 8 MiB by
-    /// default. `frame_bytes_max`: up to 64 MiB, and within the transport's frame; 1 MiB by default.
+    /// See [`NodeConfig::flow`].
     pub flow: FlowLimits,
-    /// Timeout of a request, waiting for a leader included: from `election_timeout_max` to 1,000,000 days, 5 s by default. After it, a
-    /// proposal that is under way ends as [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown); any other request as
-    /// [`NoLeader`](consensus_api::Error::NoLeader).
+    /// See [`NodeConfig::request_deadline`].
     #[doc(alias = "timeout")]
     pub request_deadline: Duration,
-    /// Timeout of a change of membership, including the time that new members need to catch up. After it, the change ends as
-    /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and so it does if the node knows no leader for `request_deadline`. 100 ms
-    /// or more; 15 min by default, which is longer than the engine's own limit.
+    /// See [`NodeConfig::change_deadline`].
     #[doc(alias = "timeout")]
     pub change_deadline: Duration,
-    /// Bytes of requests under way on this node; further ones wait. At least `command_bytes_max`; 64 MiB by default.
+    /// See [`NodeConfig::request_bytes_max`].
     pub request_bytes_max: usize,
-    /// Bytes of one command: from 1 to just below 64 MiB, within the transport's frame and `request_bytes_max`; 8 MiB by default.
+    /// See [`NodeConfig::command_bytes_max`].
     pub command_bytes_max: usize,
-    /// Bytes of commands that go into one entry, unless a single one is larger: below 64 MiB, and within the transport's frame; 1 MiB by
-    /// default.
+    /// See [`NodeConfig::entry_bytes_max`].
     pub entry_bytes_max: usize,
-    /// Bytes of recent entries kept in memory. 32 MiB by default.
+    /// See [`NodeConfig::cache_bytes_max`].
     pub cache_bytes_max: usize,
-    /// Bytes of entries handed to the state machine and not yet applied: 1 or more, 16 MiB by default.
+    /// See [`NodeConfig::apply_bytes_max`].
     pub apply_bytes_max: usize,
-    /// Bytes of committed entries that the state machine is given before they are durable on this node's own disk. 0 by default: it is
-    /// given nothing that its node could lose. With more, a leader with a slower disk than the others keeps answering: a quorum has the
-    /// entries, and sends them again after a restart. No snapshot holds what the log lacks, and a state machine that persists its state
-    /// itself ([`StateMachine::applied`](consensus_api::StateMachine::applied)) never runs ahead of the log.
+    /// See [`NodeConfig::apply_ahead_bytes_max`].
     pub apply_ahead_bytes_max: usize,
-    /// How far this node's wall clock may be off those of the others before it reports that and hands over leadership: 1 ms or more, 10 s
-    /// by default.
+    /// See [`NodeConfig::clock_ahead_max`].
     #[doc(alias = "clock skew")]
     pub clock_ahead_max: Duration,
-    /// Snapshots, and how much log is kept.
+    /// The options for snapshots and log compaction.
     pub compaction: CompactionPolicy,
-    /// Which node sends snapshots while this one leads.
+    /// See [`NodeConfig::snapshot_source`].
     pub snapshot_source: SnapshotSource,
-    /// Where the state machine runs. `Thread`, the default, counts as not set: a quick state machine that never waits runs on the node's
-    /// task. To insist on a thread, use [`NodeConfig::apply_on`].
+    /// The place where the state machine runs. `Thread`, the default, counts as not set, so a nonblocking state machine runs on the node's
+    /// task. Use [`NodeConfig::apply_on`] to require a thread.
     pub apply_on: ApplyOn,
-    /// Every so many entries the replicas compare digests of their states ([`StateMachine::digest`](consensus_api::StateMachine::digest)).
-    /// One that differs from a majority stops, and names the entry. 0, the default, means never. The same on all members, or there is
-    /// little to compare.
+    /// See [`NodeConfig::compare_every_entries`].
     #[doc(alias("checksum", "consistency check"))]
     pub compare_every_entries: u64,
-    /// The source of randomness for election timeouts. Drawn at random by default.
+    /// See [`NodeConfig::seed`].
     pub seed: Option<u64>,
 }
 
@@ -97,17 +82,17 @@ impl Default for Options {
 }
 
 impl Options {
-    /// As [`NodeConfig::choose`].
+    /// Calls [`NodeConfig::choose`] on the converted options.
     #[doc(hidden)]
     #[must_use]
     pub fn choose(self, choose: &mut dyn FnMut(&'static str, RangeInclusive<u128>) -> Option<u128>) -> Self {
         NodeConfig::from(self).choose(choose).into()
     }
 
-    /// Checks the options on their own and against the transport's largest frame.
+    /// Checks the options, and that they fit a transport whose frames have at most `frame_bytes_max` bytes.
     ///
     /// # Errors
-    /// [`StartError::Options`] names the field, its value, and what it may be.
+    /// [`StartError::Options`] with the field, its value and its range.
     pub fn check(&self, frame_bytes_max: usize) -> Result<(), StartError> {
         let config = NodeConfig::from(self.clone());
         let checked = config.check().and_then(|()| config.check_frame(frame_bytes_max));
@@ -151,7 +136,7 @@ impl From<NodeConfig> for Options {
     }
 }
 
-/// The name of an option in [`Options`], if it is another than in [`NodeConfig`].
+/// Returns the name in [`Options`] of an option of [`NodeConfig`].
 fn released_name(option: &'static str) -> &'static str {
     match option {
         "inflight_frames_max" => "flow.inflight_frames_max",
@@ -186,7 +171,7 @@ impl From<Options> for NodeConfig {
             inflight_frame_bytes_max: frame_bytes_max,
             apply_bytes_max,
             apply_ahead_bytes_max,
-            // The default of the first release. It counts as not set.
+            // `Thread` is the default of release 0.1.0, so it counts as not set.
             apply_on: Some(apply_on).filter(|on| *on != ApplyOn::Thread),
             clock_ahead_max,
             snapshot_every_bytes,
@@ -208,7 +193,7 @@ mod tests {
 
     use super::*;
 
-    /// Otherwise it would wait in the queue for ever, and the node with it.
+    /// A command that does not fit would block the proposal queue forever.
     #[test]
     fn the_largest_command_has_room_in_an_entry_when_it_comes_in_a_session() {
         let check =

@@ -1,4 +1,4 @@
-//! [`NodeConfig`]: all options of a node, each with its default and its range.
+//! [`NodeConfig`]: the options of a node, with their defaults and ranges.
 
 pub(crate) mod compat;
 
@@ -6,35 +6,35 @@ use std::time::Duration;
 
 use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, options, record};
 
-/// Room for the headers of a message and of an entry, beside the commands.
+/// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
-/// Snapshots are sent in pieces of a frame's size; smaller ones would take for ever.
+/// Smallest frame size that a transport must support. A snapshot is sent in chunks of 1 frame, so smaller frames would be too slow.
 const FRAME_BYTES_LEAST: usize = 64 << 10;
 
-/// Where the state machine runs.
+/// The place where the state machine runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ApplyOn {
-    /// On a thread of its own: a slow state machine delays no heartbeat.
+    /// A worker thread. A slow state machine does not delay heartbeats.
     #[default]
     Thread,
-    /// On the node's own task. Saves two hand-overs between threads per batch, but every heartbeat waits for the longest `apply`: for state
-    /// machines that are quick without exception.
+    /// The node's own task. This saves 2 thread switches per batch, but heartbeats wait for `apply`. Use it only if `apply` is always fast.
     Inline,
 }
 
-/// Which node sends a snapshot to a member that needs one.
+/// The node that sends a snapshot to a lagging member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SnapshotSource {
-    /// The leader. The default.
+    /// The leader. This is the default.
     #[default]
     Leader,
-    /// A follower that has one: the leader asks it to, which spares the leader's disk and network. The leader sends it itself if no
-    /// follower can, or if the one it asked is gone, or silent for four of the shortest election timeouts. No effect without a leader.
+    /// A follower that has a recent snapshot, which saves the leader's disk and network bandwidth. The leader sends the snapshot itself if
+    /// no follower can, or if the chosen follower is unreachable or reports no progress for 4 times `election_timeout_min`. An engine
+    /// without a leader ignores this setting.
     Follower,
 }
 
 options! {
-    /// All options of a node. The defaults suit a local network and an ordinary disk.
+    /// The options of a node. The defaults suit a local network and an ordinary disk.
     ///
     /// ```
     /// # use quorate_replica::NodeConfig;
@@ -42,72 +42,73 @@ options! {
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct NodeConfig {
-        /// How often a leader sends heartbeats.
+        /// Interval between a leader's heartbeats.
         heartbeat: Duration = [100 ms] in [1 ms ..= 1_000_000 days],
-        /// The shortest time without a leader's message after which a follower starts an election. At least twice the heartbeat, and well
-        /// above a round trip plus a slow sync.
+        /// Minimum time without a message from the leader before a follower starts an election. It must be at least twice `heartbeat`, and
+        /// should be well above a round trip plus a slow sync.
         election_timeout_min: Duration = [1 s] in [2 ms ..= 1_000_000 days],
-        /// The longest such time; each timeout is drawn between the two.
+        /// Maximum election timeout. Each timeout is drawn at random between `election_timeout_min` and this value.
         election_timeout_max: Duration = [2 s] in [2 ms ..= 1_000_000 days],
-        /// Timeout of a request, waiting for a leader included; not less than `election_timeout_max`. After it, a proposal that is under
-        /// way ends as [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown); any other request as
+        /// Timeout of a request, including the wait for a leader. It must be at least `election_timeout_max`. A proposal that times out in
+        /// flight fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Any other request fails with
         /// [`NoLeader`](consensus_api::Error::NoLeader).
         #[doc(alias = "timeout")]
         request_deadline: Duration = [5 s] in [2 ms ..= 1_000_000 days],
-        /// Timeout of a change of membership, including the time that new members need to catch up. After it, the change ends as
-        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and so it does if the node knows no leader for `request_deadline`.
-        /// Choose more than the engine's own limit.
+        /// Timeout of a membership change, including the catch-up of new members. A change that times out fails with
+        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). It also does if the node has no leader for `request_deadline`. Choose
+        /// a value above the engine's own limit.
         #[doc(alias = "timeout")]
         change_deadline: Duration = [15 min] in [100 ms ..],
-        /// Bytes of requests under way on this node; further ones wait.
+        /// Maximum bytes of requests in flight on this node. Further requests wait.
         request_bytes_max: usize = [64 MiB] in [1 ..],
-        /// Bytes of one command. At most the transport's frame, and at most `request_bytes_max`.
+        /// Maximum size of a command in bytes. It must not exceed the transport's frame size or `request_bytes_max`.
         command_bytes_max: usize = [8 MiB] in [1 ..= 64 MiB],
-        /// Bytes of commands that go into one entry, unless a single one is larger.
+        /// Maximum bytes of commands that are batched into an entry. A larger command gets an entry of its own.
         entry_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
-        /// Bytes of recent entries kept in memory.
+        /// Size in bytes of the cache of recent entries.
         cache_bytes_max: usize = [32 MiB] in [0 ..],
-        /// Frames with entries on their way to a peer that have no answer yet. Few large frames beat many small ones.
+        /// Maximum number of unacknowledged frames with entries per peer. A few large frames give more throughput than many small frames.
         inflight_frames_max: usize = [4] in [1 ..],
-        /// Bytes of entries on their way to a peer.
+        /// Maximum bytes of unacknowledged entries per peer.
         inflight_bytes_max: usize = [8 MiB] in [1 ..],
-        /// Bytes of entries in one frame; a single larger entry still goes, alone.
+        /// Maximum bytes of entries in a frame. A larger entry is sent in a frame of its own.
         inflight_frame_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
         /// Longest time that a loaded node delays proposals, so that more of them share an entry and a sync. The node waits only while
         /// further proposals keep arriving, and never with a log in memory. 0 disables the delay.
         batch_delay_max: Duration = [5 ms] in [0 ms ..= 100 ms],
-        /// Bytes of entries handed to the state machine and not yet applied.
+        /// Maximum bytes of entries that were passed to the state machine and are not applied yet.
         apply_bytes_max: usize = [16 MiB] in [1 ..],
-        /// Bytes of committed entries that the state machine is given before they are durable on this node's own disk. With 0 it is given
-        /// nothing that its node could lose. With more, a leader with a slower disk than the others keeps answering: a quorum has the
-        /// entries, and sends them again after a restart. No snapshot holds what the log lacks, and a state machine that persists its state
-        /// itself ([`StateMachine::applied`](consensus_api::StateMachine::applied)) never runs ahead of the log.
+        /// Maximum bytes of committed entries that are applied before they are durable on this node. With 0, the state machine gets no
+        /// entry that the node could lose. With a higher value, a leader whose disk is slower than its followers' disks keeps responding: a
+        /// quorum has the entries, and sends them again after a restart. A snapshot never runs ahead of the local log. Neither does a state
+        /// machine that persists its own state ([`StateMachine::applied`](consensus_api::StateMachine::applied)).
         apply_ahead_bytes_max: usize = [0] in [0 ..],
-        /// Where the state machine runs. If not set, a state machine that [may block](consensus_api::StateMachine::may_block) runs on a
-        /// thread. Any other state machine runs on the node's task, until a batch takes longer than half a heartbeat.
+        /// The place where the state machine runs. If this is not set, a state machine that [may
+        /// block](consensus_api::StateMachine::may_block) or persists its own state runs on a thread. Any other state machine runs on the
+        /// node's task from its first command. It moves to a thread permanently if a batch takes longer than half a heartbeat.
         apply_on: Option<ApplyOn> = [None] in [any],
-        /// How far this member's wall clock may be off those of the others, ahead or behind, before it reports that and hands over
-        /// leadership. Log time follows a majority of clocks, whatever this one shows.
+        /// Maximum skew, in either direction, between this member's wall clock and the median of the members' clocks. Beyond it, the member
+        /// logs a warning and transfers leadership. Log time follows the majority of clocks in any case.
         #[doc(alias = "clock skew")]
         clock_ahead_max: Duration = [10 s] in [1 ms ..],
-        /// A snapshot is taken once this many bytes of log were applied since the last one. 0 means that the node takes none by itself.
+        /// Bytes of applied log after which the node takes a snapshot. 0 disables all automatic snapshots.
         snapshot_every_bytes: u64 = [64 MiB] in [0 ..],
-        /// A snapshot is also taken once this many entries (batches) were applied since the last one. 0 switches that off.
+        /// Number of applied entries (batches) after which the node takes a snapshot. 0 disables this trigger.
         snapshot_every_entries: u64 = [100_000] in [0 ..],
-        /// Bytes of log kept behind a snapshot, give or take a sixteenth, so that a follower that was away briefly needs no snapshot.
+        /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was briefly absent then needs no snapshot.
         keep_bytes: u64 = [16 MiB] in [0 ..],
-        /// The most bytes of log that are kept while a member needs them: one that is being sent a snapshot, or the log after it. Choose
-        /// more than is written while a snapshot crosses the slowest link. Otherwise the member there is sent one after the other, and
-        /// never catches up. Absent members cost nothing, and a full disk keeps only `keep_bytes`. Below `keep_bytes` it is ignored.
+        /// Maximum bytes of log that are retained for a member that is receiving a snapshot or catching up after it. Choose more than the
+        /// cluster writes while a snapshot crosses the slowest link. Otherwise that member needs snapshot after snapshot, and never catches
+        /// up. No log is retained for absent members, and a full disk retains only `keep_bytes`. A value below `keep_bytes` has no effect.
         keep_bytes_max: u64 = [1 GiB] in [0 ..],
-        /// Which node sends snapshots while this one leads.
+        /// The node that sends snapshots while this node is the leader.
         snapshot_source: SnapshotSource = [SnapshotSource::Leader] in [any],
-        /// Every so many entries the replicas compare digests of their states
-        /// ([`StateMachine::digest`](consensus_api::StateMachine::digest)). One that differs from a majority stops, and names the entry. 0
-        /// means never. Choose the same on all members, or they have little to compare.
+        /// Number of entries between consistency checks, in which the replicas compare digests of their states
+        /// ([`StateMachine::digest`](consensus_api::StateMachine::digest)). A replica that differs from a majority stops, and reports the
+        /// entry. 0 disables the checks. Use the same value on all members, because only digests at the same index are compared.
         #[doc(alias("checksum", "consistency check"))]
         compare_every_entries: u64 = [0] in [0 ..],
-        /// The source of randomness for election timeouts. By default it is drawn at random.
+        /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }
     ignored { thrifty: bool = true, }
@@ -178,7 +179,7 @@ impl NodeConfig {
             let problem = format!("is {command}; it must not exceed request_bytes_max, {requests}");
             return wrong("command_bytes_max", problem);
         }
-        // In its entry, a command of a session follows the session's operation.
+        // In an entry, the `SessionOp` precedes the command.
         if command + SessionOp::BYTES_MAX + 4 > record::BODY_BYTES_MAX {
             return wrong(
                 "command_bytes_max",
@@ -192,7 +193,7 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// Checks that everything fits into the largest frame of the transport.
+    /// Checks that commands and entries fit into the transport's largest frame.
     fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
         if frame_bytes_max < FRAME_BYTES_LEAST {
             let problem =

@@ -1,6 +1,6 @@
 //! [`StoredOrigin`]: stores the origin of a cluster in front of the engine's hard state.
 //!
-//! Every storage keeps the hard state as opaque bytes and writes it in order with the entries. So no storage needs to know about cluster
+//! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So no storage needs to know about cluster
 //! IDs, and no entry is durable before the ID of its cluster.
 //!
 //! ```text
@@ -14,20 +14,21 @@ use consensus_api::{Batch, LogSummary, NodeId, Op, StartError};
 
 use crate::origin::{Origin, SharedOrigin};
 
-/// No hard state of an engine begins with these bytes.
+/// Marks a hard state with an origin. No engine's hard state begins with these bytes.
 const MAGIC: &[u8; 8] = b"\xfforigin\x01";
 
-/// The origin of a node, and what its log needs to store it.
+/// The origin of a node, and the state of its write to the log.
 #[derive(Default, Debug)]
 pub struct StoredOrigin {
+    /// The origin, once it is known.
     pub shared: SharedOrigin,
     is_written: bool,
-    /// The engine's newest hard state, until the origin is written: that write has to repeat it.
+    /// The engine's latest hard state, kept until the origin is written, because that write must include it.
     of_engine: Option<Box<Bytes>>,
 }
 
 impl StoredOrigin {
-    /// Takes the origin out of the hard state of a recovered log.
+    /// Removes the origin from the hard state of a recovered log, and returns it.
     pub fn recover(outline: &mut LogSummary, node: NodeId) -> Result<Self, StartError> {
         let cut_short =
             |_| StartError::Log { node, problem: "the cluster ID in its hard state is cut short".to_owned() };
@@ -43,14 +44,14 @@ impl StoredOrigin {
         self.shared.get()
     }
 
-    /// The write that stores the origin, if the origin is known and was not written yet.
+    /// Returns the write that stores the origin, if the origin is known and not yet written.
     pub(crate) fn next_write(&mut self) -> Option<Op> {
         let origin = self.shared.get().filter(|_| !self.is_written)?;
         self.is_written = true;
         Some(Op::HardState(wrap(origin, self.of_engine.take().as_deref())))
     }
 
-    /// Adds the origin to the engine's hard state in this batch.
+    /// Adds the origin to each hard state of the engine in `batch`.
     pub(crate) fn add_to(&mut self, batch: Batch) -> Batch {
         let add = |op| match (op, self.shared.get().filter(|_| self.is_written)) {
             (Op::HardState(state), _) if state.starts_with(MAGIC) => Op::HardState(state),
@@ -70,7 +71,7 @@ fn wrap(origin: &Origin, of_engine: Option<&Bytes>) -> Bytes {
     origin.encode(&mut out);
     out.put_u8(of_engine.is_some().into());
     out.put_slice(of_engine.map_or(&[], |state| state));
-    // A storage keeps the hard state of each group in memory, so it gets no spare capacity.
+    // A storage keeps each group's hard state in memory, so avoid spare capacity.
     Bytes::copy_from_slice(&out)
 }
 
@@ -82,7 +83,8 @@ fn take_origin(outline: &mut LogSummary) -> Result<Option<Origin>, TryGetError> 
     Ok(Some(origin))
 }
 
-/// A node's log as its engine sees it: the hard state has no cluster ID. `None` if the hard state is cut short. For simulators.
+/// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns `None` if the hard state is truncated.
+/// For simulators.
 #[doc(hidden)]
 pub fn outline_of_engine(outline: &LogSummary) -> Option<LogSummary> {
     let mut outline = outline.clone();

@@ -8,25 +8,25 @@ use sha2::{Digest, Sha256};
 
 use crate::origin::{get_array, truncated};
 
-/// The state that a log begins with, in a form that members can compare.
+/// A digest of the state that precedes a cluster's first entry. Initial members compare it during the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct InitialState {
     /// The index of the snapshot that holds the state. 0 if the state is blank, or if the storage keeps no snapshots.
     pub(crate) index: Index,
     /// The digest of the [canonical form](consensus_api::Snapshot::write_canonical) of the state, with its sessions and its log time.
     pub(crate) content: [u8; 16],
-    /// The digest of the snapshot that the state was restored from, or 0. Two restores of one backup are equal by this digest, also if the
-    /// state machine writes another snapshot each time.
+    /// The digest of the snapshot that the state was restored from, or 0. Two restores of the same backup have the same digest, even if the
+    /// state machine's snapshots are not deterministic.
     pub(crate) stored: [u8; 16],
 }
 
 impl InitialState {
-    /// A state whose snapshot has only zeros.
+    /// The state whose snapshot consists only of zeros.
     pub(crate) const BLANK: Self = Self { index: Index::ZERO, content: [0; 16], stored: [0; 16] };
-    /// A state that the state machine cannot write.
+    /// Stands for a state that the state machine failed to write.
     pub(crate) const UNWRITABLE: Self = Self { content: [0xff; 16], ..Self::BLANK };
 
-    /// Whether both are the same state at the same index.
+    /// Returns whether both describe the same state at the same index.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         let is_same_snapshot = self.stored == other.stored && self.stored != [0; 16];
         self.index == other.index && (self.content == other.content || is_same_snapshot)
@@ -44,7 +44,7 @@ impl InitialState {
     }
 }
 
-/// Computes the digest of what is written to it, or of what is read through it from `R`.
+/// Computes the digest of the bytes that are written to it, or read through it from `R`.
 pub(crate) struct Digesting<R = ()>(Sha256, R);
 
 impl<R> Digesting<R> {

@@ -1,4 +1,4 @@
-//! What is committed goes to the state machine, in order; and snapshots of its state take the place of the log.
+//! The methods of [`Replica`] that dispatch committed entries to the state machine, and compact the log after a snapshot.
 
 use consensus_api::{
     Engine, Entry, EntryKind, Error, Event, Index, LogTime, Membership, SnapshotMark, StorageError, Time,
@@ -11,7 +11,8 @@ use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 use crate::status::SNAPSHOT_FAILED;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Gives committed entries to the state machine, within its budgets: those that are durable here, and others if it may run ahead.
+    /// Dispatches committed entries to the state machine, within the byte budgets. An entry must be durable on this node, unless
+    /// `apply_ahead_bytes_max` allows running ahead.
     pub(crate) fn apply_committed(&mut self) {
         let durable = self.log.durable_commit();
         self.apply.queue.durable_upto(durable);
@@ -51,15 +52,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.out.apply.push(ApplyWork::Entry { entry, tickets });
         }
         self.requests.given_before(self.apply.queue.next());
-        // A node that waits to be added does not know yet which members a snapshot would have to record.
+        // A node that waits to be added does not know the membership that a snapshot has to record.
         let is_due = self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
-        // Nor may a snapshot hold what this node's log does not.
+        // A snapshot must not contain entries that are not durable in this node's log.
         if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.snapshot_due() {
             self.out.apply.push(ApplyWork::Snapshot);
         }
     }
 
-    /// The driver has carried out an [`Action::Load`](crate::Action::Load), or could not.
+    /// Reports the result of an [`Action::Load`](crate::Action::Load).
     pub fn loaded(&mut self, now: Time, load: &Load, entries: Result<Vec<Entry>, StorageError>) {
         self.cx.now = now;
         let entries = match entries {
@@ -83,30 +84,30 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// The state machine has applied everything up to `index`.
+    /// Reports that the state machine has applied all entries up to `index`.
     pub fn applied(&mut self, index: Index) {
         self.apply.queue.applied_upto(index);
     }
 
-    /// The agreed version, according to the snapshot that the state machine was restored from. Entries need no such report.
+    /// Reports the agreed version in the snapshot that the state machine was restored from. Agreement entries need no report.
     pub fn version_agreed(&mut self, version: ClusterVersion) {
         self.members.versions.agree(version);
         self.store_origin();
     }
 
-    /// The log has reached this time, according to an entry or a snapshot.
+    /// Reports that an entry or a snapshot has the log time `time`.
     pub fn log_time_passes(&mut self, now: Time, time: LogTime) {
         self.requests.forwarding.clocks.pass(now, time);
     }
 
-    /// Takes a snapshot of all that this node has handed to its state machine so far, unless there is one. `ticket` comes
-    /// back in [`Action::AnswerSnapshot`](crate::Action::AnswerSnapshot).
+    /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it covers them. `ticket` is returned in
+    /// [`Action::AnswerSnapshot`](crate::Action::AnswerSnapshot).
     pub fn take_snapshot(&mut self, ticket: u64) {
         let is_member = self.members.bootstrap.is_none() && !self.engine.membership().voters().is_empty();
         self.apply.take_snapshot(ticket, is_member, &mut self.cx);
     }
 
-    /// The snapshot that [`ApplyWork::Snapshot`] asked for is durable, or could not be taken.
+    /// Reports that the snapshot requested by [`ApplyWork::Snapshot`] is durable, or has failed.
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.queue.snapshot_ended();
@@ -129,12 +130,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Has the log trimmed behind a new snapshot of this node, as far as other members allow. Without a new one: behind the last, once they
-    /// need less.
+    /// Compacts the log behind the snapshot `new`, but retains the entries that other members need. With `None`, compacts behind the
+    /// previous snapshot once no member needs its entries.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
         let Apply { queue, retention, .. } = &mut self.apply;
-        // On a full disk, room comes first.
+        // On a full disk, freeing space has priority.
         let needed = if self.log.disk_space.is_full() {
             NOWHERE
         } else {

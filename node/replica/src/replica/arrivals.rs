@@ -1,4 +1,4 @@
-//! What the transport reports, and the messages of peers: each goes to the part that it is meant for.
+//! Dispatches transport events and peer messages to the parts of a [`Replica`].
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -15,7 +15,7 @@ use crate::replica::proposing::read_event;
 use crate::replica::requests::forwarding::refuse;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Takes what the transport reports.
+    /// Handles an event from the transport.
     pub fn arrival(&mut self, now: Time, wall: LogTime, arrival: TransportEvent) {
         (self.cx.now, self.cx.wall) = (now, wall);
         if let TransportEvent::Frame { from: peer, .. } | TransportEvent::Connected(peer) = &arrival {
@@ -36,7 +36,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.members.query_store(peer, &mut self.cx);
                 }
                 self.transfers.sending.is_within_reach(now, peer, true);
-                // A host says which of the voters asks for votes first.
+                // On a host, the host chooses which voter campaigns first.
                 if !self.cx.is_hosted || self.cx.standing.leader.is_some() {
                     self.step(Event::Connected(peer));
                 }
@@ -63,13 +63,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::Engine(message)
                 if self.members.is_steady() && self.engine.membership().store(from) == Some(store) =>
             {
-                self.engine_message((from, store), message, attachment); // nearly always
+                self.engine_message((from, store), message, attachment); // the common case
             }
             message => self.any_message((from, store), message, attachment),
         }
     }
 
-    /// Takes a message from any disk.
+    /// Handles a message from a store that has not been checked yet.
     fn any_message(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -95,7 +95,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             _ if self.members.is_steady() && in_force.store(from) == Some(store) => {
                 self.member_message((from, store), message, attachment);
             }
-            // The messages among members are not for a disk that cannot vote yet.
+            // A store that is still bootstrapping ignores the messages between members.
             _ if self.members.bootstrap.is_some() => {}
             message if self.members.is_of_cluster((from, store), in_force, cx) => {
                 if self.members.admits(from, store, in_force, cx) {
@@ -113,7 +113,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 {
                     return self.refuse_forwarded(generation, from, attachment);
                 }
-                // Versions before 0.1.2 may answer no handshake, and have to learn that their disk is refused.
+                // Versions before 0.1.2 may not respond to a handshake, but must learn that their store is rejected.
                 let is_checked = cx.origin.get().is_none() || in_force.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
                 if is_checked && self.members.admits(from, store, in_force, cx) && message.is_discovery() {
@@ -123,7 +123,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Takes a message about stores, with the sender's hello.
+    /// Handles a handshake message, with the sender's hello.
     fn handshake_message(
         &mut self,
         peer: (NodeId, StoreId),
@@ -139,7 +139,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let is_empty = self.engine.membership().members().next().is_none();
         let is_undecided = self.hello_received(peer, (hello, None)) == Relation::Undecided;
-        // An empty node needs a verdict to join. It asks only a node of a cluster, so 2 empty nodes do not ask each other in a loop.
+        // An empty node needs a verdict to join. It queries only a cluster member, so that 2 empty nodes do not query each other in a loop.
         if is_empty
             && is_undecided
             && hello.is_some_and(|hello| hello.origin.is_some() && !hello.is_empty)
@@ -149,11 +149,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// A message came from a member whose disk is not recorded yet: the leader has it recorded.
+    /// On the leader, records the store of a member whose store is not in the membership yet.
     pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
         let members = self.engine.membership();
         if !self.cx.leads() || members.store(member).is_some() {
-            return; // nearly always
+            return; // the common case
         }
         let are_known = members.store(self.cx.identity.node).is_some();
         if members.contains(member) && are_known && store != StoreId::default() {
@@ -161,7 +161,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Takes a message of a member, from the disk that is recorded for it.
+    /// Handles a message from an accepted store of a member.
     fn member_message(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -184,7 +184,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::Clocks(message) => self.clocks_received(from, message),
             PeerMessage::ReadAnswer { incarnation, id, index } => {
-                // An answer to an earlier incarnation of this node does not concern a read of this one.
+                // A response to an earlier incarnation of this node must not complete a read of this incarnation.
                 let mut is_for_this_one = incarnation == own;
                 is_for_this_one |= mutated("node/answer-to-an-earlier-life");
                 if is_for_this_one {
@@ -222,7 +222,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             | PeerMessage::Hello
             | PeerMessage::StoreVerdict { .. }
             | PeerMessage::GivenState(_)
-            | PeerMessage::Readmit { .. } => {} // taken before, from any disk
+            | PeerMessage::Readmit { .. } => {} // handled in `any_message`
         }
     }
 
@@ -254,9 +254,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Refuses the proposals of a new member that overtook its handshake. The member sends a proposal again only after a refusal.
+    /// Rejects the proposals of a new member that arrived before its handshake. The member retries a proposal only after a rejection.
     fn refuse_forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
-        // An earlier incarnation of this node may have taken a copy of the frame.
+        // An earlier incarnation of this node may have accepted a copy of the frame.
         if !self.cx.has_led(generation) {
             return;
         }
@@ -267,7 +267,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// The entries attached to a message. Each is checked; a damaged one voids the frame, as if it had been lost.
+    /// Decodes and verifies the entries of a message. Returns `None` if an entry is corrupt, so that the frame counts as lost.
     pub(crate) fn decode(&mut self, from: NodeId, attachment: Attachment) -> Option<Vec<Entry>> {
         let mut entries = std::mem::take(&mut self.buffers.entries);
         entries.clear();

@@ -8,12 +8,12 @@ use crate::replica::Replica;
 use crate::replica::joining::unsaved;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Connects this replica with the applier of its node, before any other call. The applier has restored the newest snapshot.
-    /// `keeps_snapshots` says whether the node's storage can keep snapshots.
+    /// Connects this replica with the applier of its node. Call it before any other method, after the applier has restored the newest
+    /// snapshot. `keeps_snapshots` says whether the node's storage supports snapshots.
     ///
     /// # Errors
-    /// [`StartError`] when the snapshot or the state machine's data belongs to another cluster than the log, or when the only initial member
-    /// was given a state that it cannot write.
+    /// [`StartError`] if the snapshot or the state machine's data belongs to another cluster than the log, or if the only initial member
+    /// cannot write its initial state.
     pub fn attach<S: StateMachine>(
         &mut self,
         applier: &mut Applier<S>,

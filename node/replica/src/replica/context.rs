@@ -1,5 +1,4 @@
-//! [`Context`]: what every part of a replica uses: the node's identity and options, the engine's state in brief, the time; and the way to
-//! other nodes, the driver and the operator.
+//! [`Context`]: the state that all parts of a replica share: identity, options, engine status, time, and the output queues.
 
 use std::mem;
 use std::sync::Arc;
@@ -18,33 +17,35 @@ use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::rest::Activity;
 
+/// The shared state that a replica passes to each of its parts.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) identity: Identity,
     pub(crate) origin: StoredOrigin,
     pub(crate) options: Arc<NodeConfig>,
     pub(crate) activity: Activity,
-    /// It is one of many on its host, in a group other than 0.
+    /// Whether the replica belongs to a host, in a group other than 0.
     pub(crate) is_hosted: bool,
-    /// What the engine can do.
+    /// The engine's capabilities.
     pub(crate) can: Capabilities,
-    /// This node's clocks when the call began that is being handled: the monotonic one, and the wall clock.
+    /// The monotonic time at the start of the current call.
     pub(crate) now: Time,
+    /// The wall-clock time at the start of the current call.
     pub(crate) wall: LogTime,
-    /// The engine's standing after its last step, kept here because it is read more often than it changes.
+    /// The engine's status after its last step. It is cached because it is read more often than it changes.
     pub(crate) standing: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
     pub(crate) notes: Notes,
     pub(crate) frames: Vec<OutgoingFrame>,
     pub(crate) actions: Vec<Action>,
-    /// Headers of frames are cut from it, so that none needs an allocation of its own.
+    /// The buffer that frame heads are split from, so that a head needs no allocation of its own.
     pub(crate) scratch: BytesMut,
 }
 
-/// Size of the blocks of memory that headers of frames are cut from.
+/// Size in bytes of each allocation for frame heads.
 const HEADS_BYTES: usize = 4 << 10;
-/// Room for the usual header.
+/// Size in bytes of a typical frame head.
 const HEAD_BYTES: usize = 160;
 
 impl Context {
@@ -75,7 +76,7 @@ impl Context {
         }
     }
 
-    /// The engine has taken a step.
+    /// Records the engine's status after a step.
     pub(crate) fn follow(&mut self, standing: EngineStatus) {
         self.standing = standing;
         if self.led.is_none() && self.leads() {
@@ -87,37 +88,37 @@ impl Context {
         self.standing.role == Role::Leader
     }
 
-    /// Whether this node leads that generation.
+    /// Returns whether this node is the leader of `generation`.
     pub(crate) fn leads_in(&self, generation: Generation) -> bool {
         self.leads() && self.standing.generation == generation
     }
 
-    /// Whether this incarnation of the node is or was the leader of that generation.
+    /// Returns whether this incarnation of the node is or was the leader of `generation`.
     pub(crate) fn has_led(&self, generation: Generation) -> bool {
         self.led.is_some_and(|first| first <= generation) && generation.node == self.identity.node
     }
 
-    /// Whether these members list this node with this disk.
+    /// Returns whether `members` records this node with its current store.
     pub(crate) fn is_listed_in(&self, members: &Membership) -> bool {
         members.store(self.identity.node) == Some(self.identity.store)
     }
 
-    /// The id of a proposal or admin request of this incarnation.
+    /// Returns the ID of a proposal or admin request of this incarnation.
     pub(crate) const fn proposal(&self, sequence: u64) -> ProposalId {
         ProposalId { node: self.identity.node, incarnation: self.identity.incarnation, sequence }
     }
 
-    /// Sends a message that is not the engine's.
+    /// Sends a message that does not come from the engine.
     pub(crate) fn send(&mut self, to: NodeId, message: NodeMessage) {
         self.send_with(to, &message, Attachment::default(), None);
     }
 
-    /// Sends a message of the engine that has no entries.
+    /// Sends an engine message without entries.
     pub(crate) fn send_of_engine<M: Message>(&mut self, Outgoing { to, message, .. }: Outgoing<M>) {
         self.send_with(to, &PeerMessage::Engine(message), Attachment::default(), None);
     }
 
-    /// Sends a message with its attachment. `forwards` is the sequence of the forwarded proposal in it, if it holds one.
+    /// Sends a message with its attachment. `forwards` is the sequence number of the proposal that the message forwards, if any.
     pub(crate) fn send_with<M: Message>(
         &mut self,
         to: NodeId,
@@ -132,7 +133,7 @@ impl Context {
         self.frames.push(OutgoingFrame { to, lane: message.lane(), frame, forwards });
     }
 
-    /// Logs a note for the operator, and keeps it for the node's status.
+    /// Logs a warning for the operator, and keeps it for the node's status.
     #[allow(clippy::needless_pass_by_value, reason = "nearly all callers have just made it")]
     pub(crate) fn note(&mut self, note: String) {
         self.notes.now = self.now;
@@ -140,7 +141,7 @@ impl Context {
     }
 }
 
-/// Moves everything to the end of another list. The usual one is empty, and then nothing is copied.
+/// Moves all items of `from` to the end of `to`. If `to` is empty, which is usual, the vectors are swapped.
 pub(crate) fn hand_on<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
     match (from.is_empty(), to.is_empty()) {
         (true, _) => {}
@@ -159,7 +160,7 @@ pub(crate) mod tests {
     const CAN: Capabilities =
         Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: false };
 
-    /// The context of node 1 in a cluster that node 1 or node 2 leads.
+    /// Returns the context of node 1 in a cluster that node `leader` leads.
     pub(crate) fn context(leader: u64) -> Context {
         Context::new(
             (identity(), StoredOrigin::default()),

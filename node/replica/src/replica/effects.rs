@@ -1,4 +1,4 @@
-//! Gives the engine its events, and carries out its effects.
+//! Passes events to the engine, and executes the engine's effects.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
@@ -21,7 +21,7 @@ pub(crate) struct OwnEntries<M> {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Gives the engine an event, and carries out its effects.
+    /// Passes an event to the engine, and executes the resulting effects.
     pub(crate) fn step(&mut self, event: Event<'_, E::Message>) {
         if self.stopped.is_some() || self.members.is_bootstrapping() {
             return;
@@ -47,7 +47,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// The only call into the engine, so that `standing` is always up to date.
+    /// Steps the engine. No other function does, so the cached engine status is always current.
     fn step_engine(&mut self, event: Event<'_, E::Message>) {
         self.engine.step(self.cx.now, event, &mut self.effects);
         self.cx.follow(self.engine.standing());
@@ -81,7 +81,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.effects.clear();
     }
 
-    /// Carries out all effects of one kind, usually none, and keeps their buffer.
+    /// Executes all effects of one kind, and keeps their buffer for reuse.
     fn carry_out_each<T>(
         &mut self,
         kind: impl Fn(&mut Effects<E::Message>) -> &mut Vec<T>,
@@ -95,11 +95,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         *kind(&mut self.effects) = all;
     }
 
-    /// A snapshot from a peer replaces everything up to its index.
+    /// Installs a snapshot from a peer, which replaces all entries up to its index.
     #[cold]
     fn install_snapshot(&mut self, mark: SnapshotMark) {
         self.members.learn(self.cx.now, mark.index, mark.membership.clone());
-        // It may contain proposals of its generation or an earlier one, which then never appear as entries.
+        // The snapshot may contain proposals of its generation or an earlier generation. Those never appear as entries.
         self.requests.proposals.end_covered_by_snapshot(mark.generation);
         self.log.commit = self.log.commit.max(mark.index);
         self.apply.snapshot = self.apply.snapshot.max(mark.index);
@@ -140,7 +140,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.buffers.sent.push(Sent { to, first, last, bytes });
     }
 
-    /// Sends a message without entries, or holds it back until the write that it depends on is durable.
+    /// Sends a message without entries, or holds it until the write that it depends on is durable.
     fn send_or_hold(&mut self, outgoing: Outgoing<E::Message>) {
         if mutated("node/nothing-is-held-back") {
             return self.cx.send_of_engine(outgoing);
@@ -154,7 +154,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.send_of_engine(outgoing);
     }
 
-    /// Sends the messages whose write is durable by now, unless what they assert is no longer true.
+    /// Sends the held messages whose writes are durable. Drops those whose assertion is no longer true.
     #[inline]
     pub(crate) fn release_held(&mut self) {
         if self.log.writes.may_release() {
@@ -173,7 +173,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Whether the log is not enough for this member: it may lack the state before entry 1, and no snapshot has replaced that entry yet.
+    /// Returns whether `member` needs a snapshot although the log still has entry 1, because the member may lack the initial state.
     fn needs_a_snapshot(&self, member: NodeId) -> bool {
         self.apply.queue.lacks_first_snapshot()
             && !self.members.before_log.is_initial(member, self.engine.membership())

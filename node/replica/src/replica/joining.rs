@@ -1,4 +1,4 @@
-//! How this node becomes a member of one cluster: with which state, and with which cluster ID.
+//! The methods of [`Replica`] that bootstrap or join a cluster, and establish its initial state and its ID.
 
 use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
 
@@ -13,17 +13,17 @@ use crate::replica::members::handshake::Relation;
 use crate::replica::{ApplyWork, Replica};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// The newest committed membership.
+    /// Returns the newest committed membership.
     pub(crate) fn committed_members(&self) -> &Membership {
         self.members.removal.members_as_of().1
     }
 
-    /// The state machine has this given state, which nothing has replaced.
+    /// Records the digest of the initial state that the state machine still holds.
     pub(crate) fn set_given_state(&mut self, state: &InitialState, checksum: Option<GivenState>) {
         self.members.before_log.set_given(state, checksum);
     }
 
-    /// Begins to bootstrap a cluster with this state. Without a state, the log's snapshot is not compared.
+    /// Starts the bootstrap with the initial state `state`. With `None`, the log's snapshot is not compared.
     pub(crate) fn bootstrap_with(&mut self, state: Option<InitialState>) {
         if let Some(bootstrap) = &mut self.members.bootstrap {
             bootstrap.state = state.unwrap_or(bootstrap.state);
@@ -31,17 +31,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.continue_bootstrap();
     }
 
-    /// The ID of the cluster. `None` until the node has bootstrapped or joined a cluster, and while a member runs a version before 0.1.2.
+    /// Returns the ID of the cluster. Returns `None` until the node has bootstrapped or joined a cluster, and while a member runs a version
+    /// before 0.1.2.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cx.origin.get().map(|origin| origin.id)
     }
 
+    /// Returns the cell that holds the cluster's origin once it is known.
     pub fn shared_origin(&self) -> SharedOrigin {
         self.cx.origin.shared.clone()
     }
 
-    /// Withholds entry 1 from new members, if the cluster began without an origin and so may have begun with a state. The state machine can
-    /// take a snapshot once it has got the entries up to `applied`.
+    /// Withholds entry 1 from new members if the cluster was bootstrapped without an origin, and so may have an initial state. A snapshot
+    /// is possible once the entries up to `applied` are dispatched.
     pub(crate) fn guard_first_entry(&mut self, applied: Index) {
         let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
         let has_joined =
@@ -67,12 +69,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// The cluster has this ID, unless an earlier entry gave it one.
+    /// Sets the cluster ID from a committed entry, unless the cluster already has an ID.
     pub(crate) fn cluster_id_committed(&mut self, id: ClusterId) {
         self.cx.origin.shared.get_or_init(|| Origin { id, initial: None });
     }
 
-    /// Continues to bootstrap the cluster, if this node is doing that. The node can vote only when the initial state is durable.
+    /// Continues the bootstrap, if one is in progress. The node can vote only after the initial state is durable.
     #[cold]
     pub(crate) fn continue_bootstrap(&mut self) {
         let Some(beginning) = self.members.continue_bootstrap(&mut self.cx) else { return };
@@ -87,12 +89,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         bootstrap.saving = Some(beginning);
     }
 
-    /// Whether the snapshot of the initial state is being written.
+    /// Returns whether the snapshot of the initial state is being written.
     pub fn is_saving_initial_state(&self) -> bool {
         self.members.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.saving.is_some())
     }
 
-    /// The snapshot of the initial state is durable with this index, or could not be written.
+    /// Handles the result of writing the initial state: the index of the durable snapshot, or the cause of the failure.
     pub(crate) fn initial_state_saved(&mut self, index: Result<Index, String>) {
         let saving = self.members.bootstrap.as_ref().and_then(|bootstrap| bootstrap.saving.clone());
         let Some(Beginning { members, .. }) = saving else { return };
@@ -108,7 +110,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.guard_first_entry(Index::ZERO);
     }
 
-    /// From now on this disk can vote, in a cluster of these members. Without members it waits to be added.
+    /// Ends the bootstrap, and starts the engine with `members`. With an empty membership, the node waits to be added.
     pub(crate) fn become_member(&mut self, members: Membership) {
         let Some(bootstrap) = self.members.bootstrap.take() else { return };
         let (setup, outline, writes) = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
@@ -135,7 +137,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.step(Event::Applied(self.apply.queue.applied()));
     }
 
-    /// Takes the hello of a peer. Returns the result of the handshake.
+    /// Handles a peer's hello and its optional verdict. Returns the result of the handshake.
     pub(super) fn hello_received(
         &mut self,
         peer: (NodeId, StoreId),
@@ -150,21 +152,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if relation == Relation::Undecided
             && told.0.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
         {
-            // An empty node sends nothing else, so only this reports a member that has lost its disk.
+            // An empty node sends no other message, so only this check detects a member that has lost its data.
             self.members.admits(peer.0, peer.1, in_force, &mut self.cx);
         }
         self.store_origin();
         if relation == Relation::SameCluster && !was_known {
             self.record_store(peer.0, peer.1);
             if self.cx.standing.leader == Some(self.cx.identity.node) {
-                // The peer has dropped what it was sent so far.
+                // The peer has dropped all messages that it received before the handshake.
                 self.step(Event::Connected(peer.0));
             }
         }
         relation
     }
 
-    /// Takes a peer's verdict on the store `asked`.
+    /// Handles a peer's verdict on the store `asked`.
     pub(super) fn verdict_received(
         &mut self,
         peer: (NodeId, StoreId),
@@ -172,7 +174,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         hello: Option<Hello>,
     ) {
         if asked != self.cx.identity.store {
-            return; // meant for an earlier disk, or for a copy of this node
+            return; // for an earlier store, or for a copy of this node
         }
         if !self.members.is_bootstrapping() {
             let relation = self.hello_received(peer, (hello, Some(verdict)));
@@ -192,7 +194,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
-/// The message for an initial state that could not be written as a snapshot.
+/// Returns the error message for an initial state that could not be written as a snapshot.
 pub(crate) fn unsaved(cause: &str) -> String {
     format!("the state that the cluster is to begin with cannot be kept: {cause}")
 }

@@ -1,4 +1,4 @@
-//! How the members change, agree and hand over leadership.
+//! The methods of [`Replica`] for membership changes, version agreements, address upkeep and leadership transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,33 +19,33 @@ use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, Verdict
 use crate::replica::requests::proposals::Unawaited;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// The version of the state machine that this node runs; 0 until it is set.
+    /// Sets the state machine version that this node runs. The default is 0.
     pub fn set_machine_version(&mut self, machine: u32) {
         self.members.versions.own = ClusterVersion::with_machine(machine);
     }
 
-    /// The form of this node's commands; unknown until it is set.
+    /// Sets the schema of this node's commands, which is unknown until then.
     pub fn set_command_form(&mut self, form: PayloadSchema) {
         self.members.versions.forms.set_own(Arc::new(form));
     }
 
-    /// Uses the options and the form of commands that other groups of its host have, too.
+    /// Replaces the options and the command schema with equal values that the groups of a host share, to save memory.
     pub fn share(&mut self, options: Arc<NodeConfig>, form: Arc<PayloadSchema>) {
         self.cx.options = options;
         self.members.versions.forms.set_own(form);
     }
 
-    /// The address at which others find this node, as given at its start.
+    /// Sets the address at which other nodes reach this node.
     pub fn advertise(&mut self, address: Option<String>) {
         self.members.peers.records.own = address;
     }
 
-    /// The transport's connections to the other nodes have changed.
+    /// Reports the transport's current connections after a change.
     pub fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
         self.members.peers.discovery.connections_changed(now, connections);
     }
 
-    /// Finds out whether this node was removed. If so, no request waits for a leader.
+    /// Checks whether this node was removed. If so, fails the requests that wait for a leader.
     #[cold]
     pub(crate) fn check_removal(&mut self) {
         if !E::CAPABILITIES.membership_change {
@@ -58,7 +58,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.ask_for_vote(in_force, &self.cx);
     }
 
-    /// Asks the others for their versions, and has a later one agreed on if all run it.
+    /// Exchanges versions with the other members, and proposes a new version once all of them run it.
     #[cold]
     pub(crate) fn exchange_versions(&mut self) {
         let is_bootstrapping = self.members.is_bootstrapping();
@@ -72,7 +72,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Asks for the members' addresses if this node may lack some, and keeps those in the log up to date if it leads.
+    /// Requests missing peer addresses. On the leader, also keeps the addresses in the log up to date.
     #[cold]
     pub(crate) fn maintain_addresses(&mut self) {
         if !E::CAPABILITIES.membership_change {
@@ -93,7 +93,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Tells the transport of changes among the members, and finds out whether they are steady.
+    /// Passes membership changes to the transport, and recomputes whether the members are steady.
     #[cold]
     pub(crate) fn review_members(&mut self) {
         let in_force = self.engine.membership();
@@ -101,20 +101,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.review(in_force, &self.cx);
     }
 
-    /// Takes an admin request. `ticket` comes back in [`Action::AnswerAdmin`](crate::replica::Action::AnswerAdmin) with its outcome.
+    /// Submits an admin request. `ticket` is returned with the outcome in [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
     pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
         self.members.admin.take(request.split_forced(), ticket, self.engine.membership(), &mut self.cx);
     }
 
-    /// Like [`administer`](Self::administer), for an operator who knows better than this node which members will answer: a change that
-    /// leaves no majority of answering voters is not refused.
+    /// Submits an admin request like [`administer`](Self::administer), but skips the check that a quorum of the new voters is reachable.
     pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
         self.members.admin.take((request, true), ticket, self.engine.membership(), &mut self.cx);
     }
 
-    /// Continues the quorum checks, hands admin requests to the leader, and ends those whose timeout is over.
+    /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests that have timed out.
     #[cold]
     pub(crate) fn run_admin_requests(&mut self) {
         for check in self.members.admin.checks.take_all() {
@@ -128,7 +127,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Another node hands an admin request to this one, which it takes for the leader of that generation.
+    /// Handles an admin request that another node forwarded to the leader of `generation`.
     pub(crate) fn take_admin_request(
         &mut self,
         generation: Generation,
@@ -142,7 +141,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.cx.leads_in(generation) {
             self.carry_out_admin_request(id, request);
         } else if self.cx.has_led(generation) {
-            // As with a forwarded proposal: only one that this incarnation never took is reported as not taken.
+            // As for a forwarded proposal, report `NotTaken` only if this incarnation is certain that the request was never accepted.
             self.members.end_request(id, AdminOutcome::NotTaken, in_force, &mut self.cx);
         }
     }
@@ -152,8 +151,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.continue_admin_request(check);
     }
 
-    /// Gives a request to the engine once its new quorum is confirmed. The request is applied to the current members at each call, because
-    /// they may change while it waits.
+    /// Passes a request to the engine once its new quorum is confirmed. Each call applies the request to the current membership, which may
+    /// change during the wait.
     fn continue_admin_request(&mut self, check: QuorumCheck) {
         let (id, in_force) = (check.id, self.engine.membership());
         let outcome = match check.request.apply(in_force) {
@@ -187,8 +186,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.end_request(id, outcome, in_force, &mut self.cx);
     }
 
-    /// Called before this node stops: if it leads, it hands over leadership. [`is_quiet`](Self::is_quiet) reports whether that is still
-    /// under way, for one election timeout at most.
+    /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop. [`is_quiet`](Self::is_quiet) returns
+    /// `false` during the transfer, for at most 1 election timeout.
     pub fn hand_over(&mut self, now: Time) {
         self.cx.now = now;
         let mut can = E::CAPABILITIES.leadership_transfer;
@@ -201,7 +200,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Asks that member to lead, or the one that the engine chooses.
+    /// Transfers leadership to `to`, or to a member that the engine chooses.
     pub(crate) fn hand_over_to(&mut self, to: Option<NodeId>) {
         self.transfer_leadership(self.cx.proposal(ADMIN), to);
     }

@@ -1,7 +1,7 @@
-//! [`Replica`]: an engine and everything that is the same for all engines, as one synchronous state machine.
+//! [`Replica`]: a consensus engine and all engine-independent logic, as one synchronous state machine.
 //!
-//! It owns the engine, the recent log, the waiting lists and the order in which things become durable. Inputs are method calls; the
-//! actions for the driver come out as [`Outputs`]. It has no clock, no I/O and no tasks, so a simulator runs the same code as the driver.
+//! The replica owns the engine, the entry cache, the pending requests and the order of log writes. Its inputs are method calls, and its
+//! results are [`Outputs`]. It has no clock, no I/O and no tasks, so a simulator runs the same code as the driver.
 
 pub(crate) mod apply;
 mod applying;
@@ -67,10 +67,10 @@ impl<M> Default for Buffers<M> {
     }
 }
 
-/// One member of a cluster, as a synchronous state machine. See the top of this file.
+/// One member of a cluster, as a synchronous state machine without I/O. This is a low-level interface for drivers and simulators.
 ///
-/// After any number of calls the driver calls [`advance`](Self::advance), then carries out the [`Outputs`]. Nothing leaves before that,
-/// so whatever queued in the meantime leaves together.
+/// A driver reports any number of inputs, calls [`advance`](Self::advance), and then executes the [`Outputs`]. Nothing is sent or written
+/// before that, so the inputs are batched. `P` and `R` are the driver's tickets for proposals and reads.
 #[derive(Debug)]
 pub struct Replica<E: Engine, P, R> {
     cx: Context,
@@ -89,41 +89,41 @@ pub struct Replica<E: Engine, P, R> {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Takes a command for proposing.
+    /// Queues an encoded command for proposal.
     pub fn propose(&mut self, now: Time, command: Bytes, ticket: P) {
         self.requests.proposals.push(now, QueuedCommand::Command(command), ticket);
     }
 
-    /// Takes `count` commands, encoded as in an entry, to be proposed together.
+    /// Queues `count` commands, encoded as in an entry, for proposal in the same entry.
     pub fn propose_batch(&mut self, now: Time, count: u32, commands: Bytes, ticket: P) {
         self.requests.proposals.push(now, QueuedCommand::Batch(count, commands), ticket);
     }
 
-    /// Takes a request of a client's session for proposing.
+    /// Queues a session request for proposal.
     pub fn propose_in_session(&mut self, now: Time, op: SessionOp, command: Bytes, ticket: P) {
         self.requests.proposals.push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
     }
 
-    /// Tells the other replicas, through the log, the digest of this replica's state after entry `index`.
+    /// Proposes the digest of this replica's state after entry `index`, so that the other replicas can compare it.
     pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {
         self.requests.proposals.push_unawaited(now, Unawaited::Digest, digest::encode(index, digest));
     }
 
-    /// Takes a linearizable read.
+    /// Queues a linearizable read.
     pub fn read(&mut self, now: Time, ticket: R) {
         self.read_at(now, ReadLevel::Linearizable, ticket);
     }
 
-    /// Takes a read of this level.
+    /// Queues a read at `level`.
     pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
         match level {
-            // It waits for nothing, so a group that rests goes on resting.
+            // This read is ready at once, so it does not wake a quiescent group.
             ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => self.out.reads.push(ticket),
             _ => self.requests.reads.push(now, level, ticket, &mut self.out.reads),
         }
     }
 
-    /// The log reports all writes up to `seq` durable.
+    /// Reports that all log writes up to `seq` are durable.
     pub fn durable(&mut self, now: Time, seq: WriteSeq) {
         self.cx.now = now;
         self.log.writes.durable(seq);
@@ -133,14 +133,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.step(Event::Durable(seq));
     }
 
-    /// The driver reports how much room the log has. While it is not ample, whatever is not yet in the log ends as
-    /// [`Error::StorageFull`]: it did not take effect.
+    /// Reports the log's free space. Unless it is ample, proposals that are not in the log yet fail with [`Error::StorageFull`], and do not
+    /// take effect.
     pub fn set_room(&mut self, room: DiskSpace) {
         self.log.disk_space.set_room(room, &mut self.cx);
     }
 
-    /// Does what other calls left to do: timers, queued proposals and reads, the next write, the next entries to apply. `wall` is this
-    /// node's wall clock, one of those that log time is derived from.
+    /// Does all pending work: timers, queued proposals and reads, the next log write, and the dispatch of committed entries. `wall` is this
+    /// node's wall clock, which is one input to log time.
     pub fn advance(&mut self, now: Time, wall: LogTime) {
         if self.stopped.is_some() {
             return;
@@ -184,7 +184,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.shrink_cache(self.apply.queue.is_restoring());
     }
 
-    /// The part of [`advance`](Self::advance) that needs a disk that can vote.
+    /// The part of [`advance`](Self::advance) that runs only after the bootstrap.
     #[inline]
     fn advance_as_member(&mut self, now: Time) {
         if self.log.disk_space.is_full() {
@@ -217,7 +217,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Does this work for the members, unless they are steady, as they nearly always are.
+    /// Runs membership upkeep, unless the members are steady, which is the common case.
     #[inline]
     fn tend_members(&mut self, work: fn(&mut Self)) {
         if !self.members.is_steady() {
@@ -225,7 +225,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Ends the reads that are late, and hands out those that the state machine can answer.
+    /// Fails the reads that have timed out, and outputs the reads that the state machine can serve.
     fn end_reads(&mut self) {
         self.requests.reads.expire(self.cx.now);
         let mut applied = self.apply.queue.applied();
@@ -235,19 +235,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.requests.reads.ready(applied, &mut self.out.reads);
     }
 
-    /// Whether [`advance`](Self::advance) leaves [news](Self::has_news) to the entries that may follow soon. Off at first.
+    /// Sets whether [`advance`](Self::advance) holds back an [unsent commit index](Self::has_news), so that the next entries can carry it.
+    /// The default is `false`.
     pub const fn defer_commit_notice(&mut self, defers: bool) {
         self.defers_commit_notice = defers;
     }
 
-    /// The actions for the driver, which empties them.
+    /// Returns the pending outputs. The driver executes and clears them.
     #[inline]
     pub fn outputs(&mut self) -> &mut Outputs<P, R> {
         hand_on(&mut self.cx.frames, &mut self.out.frames);
         self.rare_outputs()
     }
 
-    /// Like [`outputs`](Self::outputs), for failures and actions.
+    /// Returns the outputs with the failures and the actions collected, but not the frames.
     pub fn rare_outputs(&mut self) -> &mut Outputs<P, R> {
         hand_on(&mut self.cx.actions, &mut self.out.actions);
         hand_on(&mut self.requests.proposals.failed, &mut self.out.failed);
@@ -255,19 +256,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         &mut self.out
     }
 
-    /// Like [`outputs`](Self::outputs), for the next write and the work of the state machine, which need not be collected first.
+    /// Returns the outputs without collecting anything. The next write, the apply work and the reads are always complete in them.
     pub const fn work(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
     }
 
-    /// Like [`outputs`](Self::outputs), for the frames alone.
+    /// Returns the frames to send. Use either this method or [`outputs`](Self::outputs) to get frames.
     #[inline]
     pub fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
         debug_assert!(self.out.frames.is_empty(), "frames are taken from one place");
         &mut self.cx.frames
     }
 
-    /// Whether there are failures or actions.
+    /// Returns whether any failures or actions are pending.
     #[inline]
     pub fn has_rare_outputs(&self) -> bool {
         let Self { cx, requests, out, .. } = self;
@@ -275,7 +276,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
     }
 
-    /// Stops: nothing more is accepted, written or sent. All waiting requests end with an error.
+    /// Stops the replica. It accepts, writes and sends nothing more, and fails all pending requests.
     pub fn stop(&mut self, cause: String) {
         if self.stopped.is_none() {
             let error = Error::Stopped { cause: cause.as_str().into() };
@@ -287,12 +288,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Refuses all reads, and the commands not proposed yet, before an orderly stop. Proposals under way continue.
+    /// Fails all reads and all commands that are not proposed yet, before a graceful stop. Proposals in flight continue.
     pub fn refuse_queued(&mut self, cause: &str) {
         self.requests.fail_queued(&Error::Stopped { cause: cause.into() });
     }
 
-    /// Logs a note for the operator, and keeps it for the node's status.
+    /// Logs a warning for the operator, and keeps it for the node's status.
     pub fn note(&mut self, note: String) {
         self.cx.note(note);
     }

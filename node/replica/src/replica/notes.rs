@@ -1,4 +1,4 @@
-//! [`Notes`]: what an operator should know.
+//! [`Warnings`]: the recent warnings for the operator, with rate-limited logging.
 
 use std::mem;
 use std::time::Duration;
@@ -7,38 +7,43 @@ use consensus_api::{NodeId, Time};
 
 use crate::status::SNAPSHOT_FAILED;
 
-/// So many notes are kept.
+/// Maximum number of warnings that are kept.
 const NOTES_MAX: usize = 32;
-/// Limits for log lines within [`SPAN`]: the same note once, so many that differ only in numbers, and so many in all.
+/// Maximum number of log lines per [`LOG_WINDOW`] that differ only in numbers. An identical warning is logged only once per window.
 const ALIKE_MAX: usize = 8;
+/// Maximum number of log lines per [`LOG_WINDOW`].
 const LINES_MAX: usize = 64;
+/// The window of the rate limits.
 const SPAN: Duration = Duration::from_secs(60);
 
-/// The newest notes. One that is repeated displaces only its own kind, and is logged rarely.
+/// The most recent warnings. A frequent warning evicts only warnings of its own kind, and is logged at a limited rate.
 #[derive(Debug, Default)]
 pub struct Notes {
     texts: Vec<String>,
-    /// What was logged lately.
+    /// The lines that were logged within the window, with their times.
     lines: Vec<(Time, String)>,
-    /// Counts all notes so far.
+    /// Number of changes to the warnings so far.
     pub(crate) count: u64,
+    /// Number of warnings that were not logged since the last log line.
     withheld: u64,
+    /// The current time, which the owner sets before it adds a warning.
     pub now: Time,
 }
 
 impl Notes {
+    /// Returns the kept warnings, with the newest last.
     pub fn texts(&self) -> &[String] {
         &self.texts
     }
 
-    /// Removes the note of a failed snapshot. No other note displaces it.
+    /// Removes the warning about a failed snapshot. No other warning evicts it.
     pub(crate) fn clear_snapshot_failure(&mut self) {
         let before = self.texts.len();
         self.texts.retain(|text| !text.starts_with(SNAPSHOT_FAILED));
         self.count += u64::from(self.texts.len() < before);
     }
 
-    /// Keeps a note, and logs it unless it was logged lately.
+    /// Keeps a warning, and logs it unless the rate limit suppresses it.
     pub fn note(&mut self, NodeId(node): NodeId, note: &str) {
         match self.keep(note) {
             Some(0) => tracing::warn!(node, "{note}"),
@@ -47,7 +52,7 @@ impl Notes {
         }
     }
 
-    /// Keeps a note. If it is to be logged, returns how many were not since the last one that was.
+    /// Keeps a warning. If it should be logged, returns the number of warnings suppressed since the last log line.
     fn keep(&mut self, note: &str) -> Option<u64> {
         self.count += 1;
         let before = self.texts.iter().position(|text| text == note);
@@ -66,23 +71,23 @@ impl Notes {
         Some(mem::take(&mut self.withheld))
     }
 
-    /// How many lines of its kind were logged lately.
+    /// Returns the number of log lines of the same kind within the window.
     fn alike(&self, note: &str) -> usize {
         let kind = kind_of(note);
         self.lines.iter().filter(|(_, line)| kind_of(line) == kind).count()
     }
 
-    /// The oldest note of the kind of which there are most.
+    /// Returns the position of the oldest warning of the most frequent kind.
     fn most_frequent(&self) -> usize {
         let kinds: Vec<String> = self.texts.iter().map(|text| kind_of(text)).collect();
         let alike = |at: usize| kinds.iter().filter(|kind| **kind == kinds[at]).count();
-        // The last of several maxima, so from the newest to the oldest.
+        // `max_by_key` returns the last maximum, so iterate from the newest to the oldest.
         let displaceable = (0..kinds.len()).rev().filter(|at| !self.texts[*at].starts_with(SNAPSHOT_FAILED));
         displaceable.max_by_key(|at| alike(*at)).unwrap_or_default()
     }
 }
 
-/// A note without its numbers, save for those of nodes.
+/// Returns the kind of a warning: its text without numbers, except for node IDs.
 fn kind_of(note: &str) -> String {
     let (mut kind, mut is_of_node) = (String::with_capacity(note.len()), false);
     for letter in note.chars() {

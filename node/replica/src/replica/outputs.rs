@@ -1,4 +1,4 @@
-//! [`Outputs`]: the actions that a replica leaves to its driver: network, disk, state machine.
+//! [`Outputs`]: the network, disk and state machine work that a replica passes to its driver.
 
 use std::ops::Range;
 
@@ -7,25 +7,26 @@ use consensus_api::{
     Batch, Entry, Error, Frame, Index, Lane, Membership, NodeId, SnapshotMark, StoreId, WriteSeq,
 };
 
-/// The actions that a replica wants. The driver empties it after every call, and it is reused.
+/// The work that a replica requests. The driver drains it after every [`advance`](crate::Replica::advance), and the buffers are reused.
 ///
-/// `P` is the ticket of a proposal and `R` that of a read: whatever the driver attached, handed back with the answer.
+/// `P` is the ticket of a proposal, and `R` is the ticket of a read. A ticket is a value that the driver attaches to a request, and gets
+/// back with the result.
 #[derive(Debug)]
 pub struct Outputs<P, R> {
     /// Frames to send.
     pub frames: Vec<OutgoingFrame>,
-    /// The next batch to write. Earlier ones may still be under way. The driver reports each, or several at once, in their order, to
-    /// [`Replica::durable`](crate::replica::Replica::durable).
+    /// The next batch to write to the log. Earlier batches may still be in flight. The driver reports durable batches in order, singly or
+    /// cumulatively, to [`Replica::durable`](crate::Replica::durable).
     pub write: Option<(WriteSeq, Batch)>,
     /// Work for the state machine, in order.
     pub apply: Vec<ApplyWork<P>>,
-    /// Reads to run on the state machine as it is.
+    /// Reads to run on the current state of the state machine.
     pub reads: Vec<R>,
-    /// Proposals that end without an answer from the state machine.
+    /// Proposals that have failed without a response from the state machine.
     pub failed: Vec<(P, Error)>,
-    /// Reads that end without an answer from the state machine.
+    /// Reads that have failed without running.
     pub failed_reads: Vec<(R, Error)>,
-    /// Everything else, in the order in which the replica came to it. Usually nothing.
+    /// Infrequent actions, in order. Usually empty.
     pub actions: Vec<Action>,
 }
 
@@ -45,35 +46,35 @@ impl<P, R> Default for Outputs<P, R> {
 
 impl<P, R> Outputs<P, R> {}
 
-/// What a replica wants done now and then.
+/// An infrequent action that a replica requests from its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// The admin request with this ticket has its outcome.
+    /// Complete the admin request that has this ticket.
     AnswerAdmin(u64, Result<(), Error>),
-    /// The request for a snapshot with this ticket is answered: the last entry that it covers, or why there is none.
+    /// Complete the snapshot request that has this ticket, with the snapshot's last index or an error.
     AnswerSnapshot(u64, Result<Index, Error>),
-    /// The transport reaches this peer at this address; `None` to forget it.
+    /// Set a peer's address in the transport. `None` removes the peer.
     SetAddress(NodeId, Option<String>),
-    /// The transport accepts this disk as the member's; `None` if none is known.
+    /// Set the store that the transport accepts for a member. `None` if no store is known.
     SetStore(NodeId, Option<StoreId>),
     /// Read entries from the log.
     Load(Load),
-    /// Read a piece of the newest snapshot, for a peer.
+    /// Read a chunk of the newest snapshot for a peer.
     ReadChunk(ChunkRead),
-    /// Write a piece of a peer's snapshot.
+    /// Write a chunk of a peer's snapshot.
     WriteChunk(ChunkWrite),
 }
 
-/// A frame on its way out.
+/// A frame to send.
 #[derive(Debug)]
 pub struct OutgoingFrame {
     /// The receiver.
     pub to: NodeId,
-    /// How urgent it is.
+    /// The transport lane, which sets the frame's priority.
     pub lane: Lane,
     /// The frame.
     pub frame: Frame,
-    /// The sequence of the forwarded proposal in it, if it holds one.
+    /// The sequence number of the proposal that the frame forwards, if any.
     pub forwards: Option<u64>,
 }
 
@@ -84,20 +85,20 @@ pub enum ApplyWork<P> {
     Entry {
         /// The entry.
         entry: Entry,
-        /// The tickets of its commands. None, unless this node proposed it.
+        /// The tickets of the entry's commands. Empty unless this node proposed the entry.
         tickets: Tickets<P>,
     },
-    /// The cluster is bootstrapped with these members, which snapshots record from now on.
+    /// The cluster was bootstrapped with these members. Snapshots record them from now on.
     Bootstrapped(Membership),
-    /// Replace the state by the newest snapshot, which is this one.
+    /// Restore the state from the newest snapshot, which has this mark.
     Restore(SnapshotMark),
-    /// Take a snapshot of the state as it is when this comes up.
+    /// Take a snapshot of the state after all preceding work.
     Snapshot,
 }
 
-/// The tickets for the commands of an entry, answer by answer. Commands that were proposed as a batch share one ticket.
+/// An iterator over the tickets of an entry's commands, in order. Commands that were proposed as a batch share a ticket.
 ///
-/// The first answers may have no ticket any more: those commands had waited for a leader longer than the others.
+/// The first commands may have no ticket, because they have already timed out.
 #[derive(Debug)]
 pub struct Tickets<P> {
     unawaited: u32,
@@ -109,14 +110,14 @@ impl<P> Tickets<P> {
         Self { unawaited, tickets: tickets.into_iter() }
     }
 
-    /// The tickets. None for most entries, which were proposed on another node.
+    /// Returns the remaining tickets. Empty for an entry that another node proposed.
     pub fn as_mut_slice(&mut self) -> &mut [P] {
         self.tickets.as_mut_slice()
     }
 }
 
 impl<P> Iterator for Tickets<P> {
-    /// `None` for an answer that no client waits for.
+    /// `None` for a response that no client waits for.
     type Item = Option<P>;
 
     fn next(&mut self) -> Option<Option<P>> {
@@ -128,60 +129,60 @@ impl<P> Iterator for Tickets<P> {
     }
 }
 
-/// Entries to read from the log.
+/// A request to read entries from the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Load {
-    /// What they are for.
+    /// The consumer of the entries.
     pub purpose: LoadPurpose,
-    /// Their indexes.
+    /// The indexes to read.
     pub range: Range<Index>,
-    /// How many bytes at most.
+    /// Maximum bytes to read.
     pub bytes_max: usize,
-    /// Truncations so far. Entries that were read before one are void after it.
+    /// Number of log truncations so far. The result is discarded if another truncation happens during the read.
     #[doc(hidden)]
     pub epoch: u64,
 }
 
-/// What loaded entries are for.
+/// The consumer of loaded entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoadPurpose {
-    /// A peer that lags behind.
+    /// A lagging peer.
     Peer(NodeId),
     /// The state machine.
     Apply,
 }
 
-/// A piece of a snapshot to read.
+/// A request to read a chunk of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkRead {
-    /// The peer it is for.
+    /// The peer that receives the chunk.
     pub to: NodeId,
-    /// The index of the snapshot that was begun with; `None` for the newest.
+    /// The index of the snapshot that the transfer began with. `None` selects the newest snapshot.
     pub index: Option<Index>,
-    /// Where the piece begins.
+    /// The byte offset of the chunk.
     pub offset: u64,
 }
 
-/// A piece of a snapshot, as read.
+/// A chunk of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chunk {
-    /// What the snapshot covers.
+    /// The last index, its generation and the membership of the snapshot.
     pub mark: SnapshotMark,
-    /// How long the whole is.
+    /// The length of the whole snapshot in bytes.
     pub total: u64,
-    /// Where the piece begins.
+    /// The byte offset of the chunk.
     pub offset: u64,
-    /// The piece.
+    /// The chunk's data.
     pub bytes: Bytes,
 }
 
-/// A piece of a peer's snapshot to write.
+/// A request to write a chunk of a peer's snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkWrite {
-    /// The peer it came from.
+    /// The sender.
     pub from: NodeId,
-    /// The disk it came from.
+    /// The sender's store.
     pub store: StoreId,
-    /// The piece.
+    /// The chunk.
     pub chunk: Chunk,
 }

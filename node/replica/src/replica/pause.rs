@@ -1,8 +1,8 @@
-//! [`Pause`]: a backoff.
+//! [`Backoff`]: the delay before a retry.
 
 use consensus_api::Time;
 
-/// Backoff before a retry.
+/// The end of a backoff, if one is active.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pause(Option<Time>);
 
@@ -11,7 +11,7 @@ impl Pause {
         Self(Some(time))
     }
 
-    /// Forgets a backoff that is over. Otherwise its end would be due for ever.
+    /// Clears a backoff that has ended. Otherwise its deadline would stay due forever.
     pub(crate) fn pass(&mut self, now: Time) {
         self.0.take_if(|until| *until <= now);
     }
@@ -21,7 +21,7 @@ impl Pause {
         self.0.is_none()
     }
 
-    /// When it ends; never, if there is none.
+    /// Returns the end of the backoff, or [`Time::MAX`] if none is active.
     pub(crate) fn ends_at(self) -> Time {
         self.0.unwrap_or(Time::MAX)
     }

@@ -1,21 +1,20 @@
-//! [`PerIncarnation`]: what this node remembers of each incarnation (run of the process) of another, and no more of it than can still
-//! matter.
+//! [`PerIncarnation`]: bounded deduplication state for each incarnation (process run) of each peer.
 //!
-//! It keeps a request (a forwarded proposal, an admin request) from being taken twice, and one that was taken from being refused.
-//! Incarnations have no number that would tell old from new, so earlier ones count, too: a node that restarts may have left frames on the
-//! way, and a copy of a request that was taken may be among them.
+//! The state prevents a forwarded proposal or admin request from being accepted twice, and from being rejected after it was accepted.
+//! Incarnation IDs are not ordered, so earlier incarnations are tracked too. A restarted node may have left frames in the network,
+//! including a duplicate of an accepted request.
 //!
-//! **Invariant:** a request of a remembered incarnation is taken at most once. An incarnation is forgotten only after requests of
-//! `INCARNATIONS_MAX` others of the same node have arrived since its own last one, and a node only if it is not a member. A later copy
-//! takes effect only if this node still leads the generation that the request names. So it would have to be on its way while its sender
-//! restarts that many times and sends a request each time, all under one leader; and no client waits for the answer, because the process
-//! that asked is gone.
+//! **Invariant:** a request of a tracked incarnation is accepted at most once. An incarnation is evicted only after requests from
+//! `INCARNATIONS_MAX` other incarnations of the same node have arrived since its last request. A node is evicted only if it is not a
+//! member. A late duplicate takes effect only if this node still leads the generation that the request names. So the duplicate would have
+//! to stay in the network while its sender restarts that often and sends a request each time, all under the same leader. No client waits
+//! for its response, because the requesting process is gone.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use consensus_api::{Incarnation, Membership, NodeId};
 
-/// Incarnations remembered for each node: those heard from last.
+/// Number of incarnations that are tracked per node. The least recently used incarnation is evicted.
 const INCARNATIONS_MAX: usize = 64;
 
 /// A value for each incarnation of each node.
@@ -23,8 +22,8 @@ const INCARNATIONS_MAX: usize = 64;
 pub(crate) struct PerIncarnation<T>(BTreeMap<NodeId, VecDeque<(Incarnation, T)>>);
 
 impl<T: Default> PerIncarnation<T> {
-    /// The value for this incarnation, which counts as heard from now; the default at first. If there are as many nodes as a cluster may
-    /// have members, those that are not members are forgotten.
+    /// Returns the value for an incarnation, inserting the default if needed, and marks it as most recently used. Evicts nodes that are not
+    /// members once the number of nodes reaches the maximum cluster size.
     pub(crate) fn of(&mut self, node: NodeId, incarnation: Incarnation, members: &Membership) -> &mut T {
         if self.0.len() >= Membership::MEMBERS_MAX && !self.0.contains_key(&node) {
             self.0.retain(|known, _| members.contains(*known));
@@ -37,7 +36,7 @@ impl<T: Default> PerIncarnation<T> {
         &mut values[0].1
     }
 
-    /// How many incarnations are remembered, of all nodes.
+    /// Returns the number of tracked incarnations of all nodes.
     #[cfg(test)]
     pub(crate) fn count(&self) -> usize {
         self.0.values().map(VecDeque::len).sum()
@@ -62,14 +61,14 @@ mod tests {
         let mut values = PerIncarnation::<u64>::default();
         for incarnation in 1..=1000 {
             *values.of(NodeId(1), Incarnation(incarnation), &no_members()) = incarnation;
-            // Another node is heard from all the while, and is not forgotten for it.
+            // Another node keeps sending, and is not evicted.
             *values.of(NodeId(2), Incarnation(7), &no_members()) += 1;
         }
         assert_eq!(values.count(), INCARNATIONS_MAX + 1);
         let oldest = 1001 - INCARNATIONS_MAX as u64;
         assert_eq!(*values.of(NodeId(1), Incarnation(oldest), &no_members()), oldest);
         assert_eq!(*values.of(NodeId(2), Incarnation(7), &no_members()), 1000);
-        // What was heard of again is the newest now.
+        // The incarnation that was just used is now the most recent.
         *values.of(NodeId(1), Incarnation(5000), &no_members()) = 5000;
         assert_eq!(*values.of(NodeId(1), Incarnation(oldest), &no_members()), oldest);
         assert_eq!(

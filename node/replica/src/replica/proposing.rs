@@ -1,4 +1,4 @@
-//! How commands and reads get from the queues of this node to the leader, and those of other nodes to the engine if this one leads.
+//! The methods of [`Replica`] that propose queued commands, request read indexes, and accept forwarded proposals on the leader.
 
 use consensus_api::{Engine, Entry, Error, Event, Generation, Index, NodeId, ReadId, SendError, Time};
 
@@ -10,7 +10,7 @@ use crate::replica::requests::forwarding::{is_sound, refuse};
 use crate::replica::requests::proposals::Unawaited;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Proposes what is queued: here if this node leads, else through the leader. Without a reachable leader it stays queued.
+    /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a reachable leader they stay queued.
     pub(crate) fn propose_queued(&mut self) {
         let (in_force, proposals) = (self.engine.membership(), &mut self.requests.proposals);
         if !self.members.is_steady()
@@ -44,11 +44,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Advances log time, and asks the other voters for their clocks when due.
+    /// Advances log time, and queries the other voters' clocks when due.
     #[inline]
     pub(crate) fn exchange_clocks(&mut self) {
         let timing = self.cx.options.timing();
-        // Without a leader there is no election first, so the others get more time to answer.
+        // A leaderless engine has no election to wait for first, so the other voters get more time to respond.
         let patience = if E::CAPABILITIES.leader {
             timing.election_timeout_min
         } else {
@@ -61,7 +61,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Another member asks for this member's clocks, or reports its own. If this one leads and its clock is wrong, the other is to lead.
+    /// Handles a clock query or reading. If this node is the leader and its clock is skewed, transfers leadership to the sender.
     pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
         if !self.members.admin.checks.is_empty() {
             self.members.admin.checks.receive(from, message, &self.cx);
@@ -73,10 +73,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Takes a proposal that another node forwarded, if this node leads the generation it was meant for.
+    /// Accepts a forwarded proposal, if this node is the leader of `generation`.
     ///
-    /// A frame may come twice or late. So each sequence is considered once, and a refusal is sent only if this incarnation of the leader
-    /// never took the proposal. If an earlier incarnation led, its fate is unknown, and this node stays silent.
+    /// A frame may be duplicated or delayed. So each sequence number is considered once, and a rejection is sent only if this incarnation
+    /// of the leader never accepted the proposal. If an earlier incarnation led `generation`, the outcome is unknown, and this node does
+    /// not respond.
     pub(crate) fn take_forwarded(&mut self, generation: Generation, from: NodeId, entry: Entry) {
         let proposal = entry.proposal;
         if proposal.node != from || !is_sound(&entry) {
@@ -93,7 +94,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             return;
         }
-        // Just after a start the log time is unknown for a moment. The other node retries.
+        // Log time is unknown for a moment after startup. The sender retries.
         let time = self.requests.forwarding.clocks.log_time(self.cx.now);
         // A removed member may not know yet that it was removed.
         let Some(time) = time.filter(|_| members.contains(from)) else {
@@ -101,7 +102,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         };
         let (versions, me) = (&self.members.versions, self.cx.identity.node);
         if versions.forms.is_unreadable(from, &entry, me, members) {
-            // The greeting tells the other node which commands are readable here, so it knows before it retries.
+            // The schema exchange lets the sender learn which commands this node can decode, before it retries.
             versions.greet(from, &mut self.cx);
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         }
@@ -111,7 +112,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.step(Event::Propose(timed(entry, time)));
     }
 
-    /// The transport did not take a frame from [`Outputs::frames`](crate::replica::Outputs::frames).
+    /// Reports that the transport rejected a frame from [`Outputs::frames`](crate::Outputs::frames).
     pub fn not_sent(&mut self, now: Time, to: NodeId, forwards: Option<u64>, error: SendError) {
         self.cx.now = now;
         self.rollback.resend_history(to);
@@ -134,7 +135,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Asks for the index of all queued reads of a kind at once.
+    /// Requests a read index for all queued reads, with 1 round for lease reads and 1 for the other reads.
     pub(crate) fn begin_reads(&mut self) {
         let generation = self.cx.standing.generation;
         self.requests.reads.reconsider(self.cx.now, generation);
@@ -149,12 +150,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// While the disk is full: refuses what is queued, and from time to time offers leadership to other members.
+    /// Fails the queued proposals while the disk is full, and periodically tries to transfer leadership.
     #[cold]
     pub(crate) fn offer_leadership(&mut self) {
         self.requests.proposals.fail_queued(&Error::StorageFull);
         if self.log.disk_space.offers_leadership(&self.cx) {
-            // No proposal has sequence 0, so no request waits for the answer.
+            // No proposal has sequence number 0, so no request waits for the outcome.
             let proposal = self.cx.proposal(0);
             self.step(Event::TransferLeadership { proposal, to: None });
         }

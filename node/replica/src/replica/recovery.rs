@@ -1,4 +1,4 @@
-//! How a replica begins: from what its storage holds and the newest snapshot.
+//! Creates a [`Replica`] from its recovered log and its newest snapshot.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::{Buffers, Replica};
 
-/// What a replica starts from besides its storage. `O` is the type of the engine's options.
+/// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's options.
 #[derive(Debug)]
 pub struct ReplicaSetup<O> {
     /// The node's identity.
@@ -46,7 +46,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns a replica in the state that its storage holds. Call [`attach`](Self::attach) next.
     ///
     /// # Errors
-    /// [`StartError`] when the log and the snapshot, or the options, do not fit together.
+    /// [`StartError`] if the log does not match the snapshot or the options.
     pub fn new(setup: ReplicaSetup<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
         let ReplicaSetup {
             identity,
@@ -66,7 +66,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
         let origin = StoredOrigin::recover(&mut outline, node)?;
         begin_behind_snapshot(&mut outline, snapshot.as_ref(), &mut effects);
-        // The snapshot of a backup has no stores. The log records them at the same index, at the bootstrap.
+        // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the same index.
         let snapshot = snapshot.map(|mark| match &outline.snapshot {
             Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
                 logged.clone()
@@ -106,7 +106,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
             // The snapshot was complete, but the node stopped before the log recorded it.
             replica.step(Event::SnapshotReceived { from: node, mark });
-            replica.out.apply.clear(); // the state machine holds it already
+            replica.out.apply.clear(); // the state machine has already restored the snapshot
         }
         replica.step(Event::Applied(restored));
         replica.store_origin();
@@ -114,7 +114,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
-/// A new log begins with the initial membership, at index 0. From then on the log lists the members.
+/// Writes the initial membership at index 0 of a new log. From then on the log is the source of the membership.
 fn begin<M>(outline: &mut LogSummary, initial_members: &Membership, effects: &mut Effects<M>) {
     if outline.snapshot.is_none() {
         let mark = SnapshotMark { membership: initial_members.clone(), ..SnapshotMark::default() };
@@ -123,7 +123,7 @@ fn begin<M>(outline: &mut LogSummary, initial_members: &Membership, effects: &mu
     }
 }
 
-/// The snapshot of an initial state was complete, but the node stopped before its log began behind that snapshot.
+/// Starts an empty log after the snapshot of an initial state. This repairs a crash between writing that snapshot and writing the log.
 fn begin_behind_snapshot<M>(
     outline: &mut LogSummary,
     snapshot: Option<&SnapshotMark>,
@@ -140,7 +140,7 @@ fn begin_behind_snapshot<M>(
     }
 }
 
-/// The last entry in a snapshot according to the log, and the last one in the newest snapshot.
+/// Returns the snapshot index that the log records, and the index of the newest snapshot. Fails if the snapshot is older.
 fn check_snapshot(
     node: NodeId,
     outline: &LogSummary,
@@ -154,6 +154,7 @@ fn check_snapshot(
     Ok((marked, restored))
 }
 
+/// Adds a warning if the configured initial members differ from the membership in the log.
 fn note_membership(outline: &LogSummary, initial_members: &Membership, notes: &mut Vec<String>) {
     let newest = outline.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
     let in_log = newest.or_else(|| outline.snapshot.as_ref().map(|mark| mark.membership.clone()));

@@ -1,4 +1,4 @@
-//! What a host needs of a replica in order to let it rest. The host decides when: see `groups/tenancy.rs`.
+//! The methods of [`Replica`] that a host uses to quiesce an idle group and to limit its memory. The host's `HostedGroup` decides when.
 
 use bytes::Bytes;
 use consensus_api::{Effects, Engine, Frame, NodeId, Time};
@@ -7,52 +7,56 @@ use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::{Buffers, Replica};
 
-/// What a replica does without being asked.
+/// The background work that a replica does without a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Activity {
-    /// Everything.
+    /// The replica does all background work.
     Awake,
-    /// It has just restarted, and its group may be resting. So it asks no member for clocks, versions or addresses yet.
+    /// The replica has just restarted, and its group may be quiescent. It does not query members for clocks, versions or addresses yet.
     Listening,
-    /// Nothing: its engine gets no ticks either.
+    /// The replica does no background work, and its engine gets no ticks.
     Resting,
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Returns the level of background work.
     pub const fn activity(&self) -> Activity {
         self.cx.activity
     }
 
+    /// Sets the level of background work.
     pub const fn set_activity(&mut self, activity: Activity) {
         self.cx.activity = activity;
     }
 
+    /// Returns whether the replica belongs to a host, in a group other than 0.
     pub const fn is_hosted(&self) -> bool {
         self.cx.is_hosted
     }
 
+    /// Returns whether the replica is bootstrapping its cluster.
     pub fn is_bootstrapping(&self) -> bool {
         self.members.is_bootstrapping()
     }
 
-    /// Whether the state machine has all that is committed, and no snapshot is due or being taken.
+    /// Returns whether all committed entries are applied, and no snapshot is due or in progress.
     pub fn has_applied_all(&self) -> bool {
         self.apply.queue.is_idle()
             && self.apply.queue.applied() == self.log.commit
             && self.apply.waiters.is_empty()
     }
 
-    /// Whether the members have yet to find out if they can agree on a later version.
+    /// Returns whether an agreement on a new cluster version is pending.
     pub fn seeks_agreement(&self) -> bool {
         !self.members.is_steady() && self.members.versions.is_undecided(self.engine.membership())
     }
 
-    /// Whether nothing is under way, and nothing would be without a request.
+    /// Returns whether the replica can quiesce: nothing is in progress, and only a request would cause new work.
     pub fn may_rest(&self) -> bool {
         self.is_idle() && self.engine.may_rest() && !self.seeks_agreement()
     }
 
-    /// Whether nothing is under way, but perhaps in the engine.
+    /// Returns whether nothing is in progress outside the engine.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_quiet()
             && self.requests.is_idle()
@@ -64,19 +68,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && (self.members.is_steady() || self.members.is_settled())
     }
 
-    /// The host of this member was alive at that time. See [`Engine::hear_pulse`].
+    /// Reports that the host of `member` was alive at time `at`. See [`Engine::hear_pulse`].
     pub fn hear_pulse(&mut self, member: NodeId, at: Time) {
         self.engine.hear_pulse(member, at);
     }
 
-    /// The head of a frame with this leader's heartbeat for that member.
+    /// Returns the frame head of this leader's heartbeat for the member `to`.
     pub fn heartbeat(&self, to: NodeId) -> Option<Bytes> {
         let message = PeerMessage::Engine(self.engine.heartbeat(to)?);
         let frame = message.seal(self.cx.identity.store, Attachment::default(), &mut bytes::BytesMut::new());
         Some(Bytes::copy_from_slice(&frame.head))
     }
 
-    /// Takes the last heartbeat of a resting leader, like any late frame. The answer is dropped, because it would wake the leader.
+    /// Handles the last heartbeat of a quiescent leader like a delayed frame. Drops the response, because it would wake the leader.
     pub fn take_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
         self.cx.now = now;
         let sent = self.cx.frames.len();
@@ -85,19 +89,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.rollback.resend_history(from);
     }
 
-    /// Tells members apart whose programs differ in what they can read.
+    /// Returns a digest of this node's command schema and version. Members with different digests may decode different commands.
     pub fn program(&self) -> u32 {
         let versions = &self.members.versions;
         versions.forms.own_digest() ^ versions.own.machine ^ versions.own.core.reverse_bits()
     }
 
-    /// Tells all members what this program reads, unless it has.
+    /// Sends the digest of the command schema to all members, unless it has been sent.
     pub fn greet_all(&mut self, now: Time) {
         self.cx.now = now;
         self.members.versions.greet_all(self.engine.membership(), &mut self.cx);
     }
 
-    /// See [`Engine::hasten_election`].
+    /// Makes the engine campaign early. See [`Engine::hasten_election`].
     pub fn hasten_election(&mut self, now: Time, is_first: bool) {
         self.engine.hasten_election(now, is_first);
     }
@@ -116,13 +120,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Keeps no more than this replica's part of its host's budgets.
+    /// Limits the entry cache and the apply queue to this replica's part of its host's budgets.
     pub fn limit_memory(&mut self, cache_bytes: usize, apply_bytes: usize) {
         self.log.cache.set_bytes_max(cache_bytes.min(self.cx.options.cache_bytes_max));
         self.apply.queue.set_bytes_max(apply_bytes.clamp(1, self.cx.options.apply_bytes_max));
     }
 
-    /// The log that it shares needs the room of its entries: it takes a snapshot, and keeps only what lagging members need.
+    /// Requests a snapshot and a compaction, because the shared log needs the space. Only entries that lagging members need are retained.
     pub fn compact(&mut self) {
         self.apply.queue.want_compaction();
     }

@@ -1,13 +1,13 @@
 //! [`RollbackGuard`]: detects that a member runs on an older state of its disk, with the other members as witnesses.
 //!
-//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node remembers, in memory, the highest state that it has seen of
-//! each peer's store. Each node also knows its own [`History`].
+//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps, in memory, the highest state that it has seen of each
+//! peer's store. Each node also knows its own [`History`].
 //!
 //! 1. A node sends its history before its first engine message on a connection. A leader acknowledges no entries, so it repeats its history
 //!    while its log grows.
-//! 2. If the history does not explain what the witness has seen, the witness *doubts* the peer: it drops the peer's engine messages, and
-//!    sends what it has seen. It also sends that on every new connection.
-//! 3. A node whose history explains that state answers with the history, which ends the doubt. Any other node stops.
+//! 2. If the history does not explain the state that the witness has seen, the witness *suspects* the peer: it drops the peer's engine
+//!    messages, and sends the seen state. It also sends that state on every new connection.
+//! 3. A node whose history explains that state responds with the history, which ends the suspicion. Any other node stops.
 //!
 //! Only the owner of the disk decides, and only about a state that its store has asserted. So a delayed or duplicated message costs a round
 //! trip at most, and never stops a node.
@@ -22,12 +22,13 @@ use crate::message::peer_message::NodeMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
 
-/// A doubt ends after this many election timeouts, because the peer may have been replaced by a release that cannot answer.
+/// A suspicion ends after this number of election timeouts, because the peer may have been replaced by a release that cannot respond.
 const DOUBT_TIMEOUTS: u32 = 10;
 
+/// This node's history, and the states that it has seen of its peers.
 #[derive(Debug)]
 pub(crate) struct RollbackGuard {
-    /// `None` if the engine reports no state, or the store has no ID.
+    /// This node's history. `None` if the engine reports no durable state, or the store has no ID.
     history: Option<History>,
     peers: BTreeMap<NodeId, Peer>,
 }
@@ -35,20 +36,22 @@ pub(crate) struct RollbackGuard {
 /// The states of a store that one incarnation of its node accounts for.
 #[derive(Clone, Copy, Debug)]
 struct History {
-    /// The state at the start.
+    /// The state at startup.
     recovered: DurableState,
     /// The lowest and the highest state above `recovered` that this incarnation has asserted. Both are zero until it asserts such a state.
     first: DurableState,
     last: DurableState,
 }
 
+/// The rollback state for one peer.
 #[derive(Clone, Copy, Default, Debug)]
 struct Peer {
-    /// The peer's store, and the highest state that it has asserted.
+    /// The peer's store.
     store: StoreId,
+    /// The highest state that `store` has asserted.
     seen: DurableState,
     doubted_until: Time,
-    /// The peer has been sent this node's history on the current connection.
+    /// Whether the peer has been sent this node's history on the current connection.
     has_history: bool,
     /// The durable commit index when the history was last sent, and the earliest time to repeat it.
     reported_commit: Index,
@@ -69,7 +72,7 @@ impl History {
 }
 
 impl RollbackGuard {
-    /// `restored` is the last entry of the newest snapshot, which the log may not record yet.
+    /// Returns a guard for the recovered `engine`. `restored` is the last index of the newest snapshot, which the log may not record yet.
     pub(crate) fn new(engine: &impl Engine, store: StoreId, restored: Index) -> Self {
         let history = engine.recovered_state().filter(|_| store != StoreId::default()).map(|state| History {
             recovered: DurableState::new(state.generation, state.index.max(restored)),
@@ -79,14 +82,14 @@ impl RollbackGuard {
         Self { history, peers: BTreeMap::default() }
     }
 
-    /// Frames to this peer may have been lost, so the history is sent again.
+    /// Schedules sending the history again, because frames to `peer` may have been lost.
     pub(crate) fn resend_history(&mut self, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.has_history = false;
         }
     }
 
-    /// There is a new connection to this peer, which may have restarted.
+    /// Handles a new connection to `peer`, which may have restarted.
     pub(crate) fn connected(&mut self, peer: NodeId, cx: &mut Context) {
         self.resend_history(peer);
         if let Some(known) = self.peers.get(&peer).filter(|known| known.seen != DurableState::default()) {
@@ -96,7 +99,7 @@ impl RollbackGuard {
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Called before a message of the engine is sent. Sends the history first, if it is due.
+    /// Records the state that an outgoing engine message asserts. Sends the history first, if it is due.
     #[inline]
     pub(super) fn record_assertion(&mut self, to: NodeId, message: &E::Message) {
         let Some(history) = &mut self.rollback.history else { return };
@@ -115,7 +118,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Records what a message of the engine asserts. Returns whether the engine may get the message.
+    /// Records the state that an incoming engine message asserts. Returns whether the engine may get the message.
     #[inline]
     pub(super) fn witness(&mut self, (from, store): (NodeId, StoreId), message: &E::Message) -> bool {
         let now = self.cx.now;
@@ -131,7 +134,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         true
     }
 
-    /// A member sends the history of its store.
+    /// Handles the history that a member sends of its store.
     #[cold]
     pub(super) fn history_received(&mut self, (from, store): (NodeId, StoreId), body: Attachment) {
         let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
@@ -148,7 +151,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// A witness sends the highest state that it has seen of `store`.
+    /// Handles the highest state that `witness` has seen of `store`. Stops this node if its history does not explain that state.
     #[cold]
     pub(super) fn seen_state_received(&mut self, witness: NodeId, store: StoreId, body: Attachment) {
         // The witness may have seen an earlier disk of this node.
@@ -159,7 +162,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if history.explains(seen) {
             return self.send_history(witness);
         }
-        // No vote or acknowledgement may leave from now on.
+        // No vote or acknowledgement may be sent from now on.
         self.cx.frames.clear();
         self.log.writes.drop_held();
         self.stop(rolled_back((self.cx.identity.node, history.recovered), (witness, seen)));
@@ -181,7 +184,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         (peer.has_history, peer.reported_commit, peer.report_at) = (true, commit, report_at);
     }
 
-    /// The record of a peer that sends from this store.
+    /// Returns the record of `node`, and resets it if the node sends from another store than before.
     #[inline]
     fn witnessed(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
         let peer = self.rollback_peer(node);
@@ -211,7 +214,7 @@ fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Con
     cx.send_with(to, &NodeMessage::DurableStates { of: store }, Bytes::from(body).into(), None);
 }
 
-/// Ignores the bytes that a later version may append.
+/// Decodes `N` states. Ignores the bytes that a later release may append.
 fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
     let mut states = [DurableState::default(); N];
     for state in &mut states {

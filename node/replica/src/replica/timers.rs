@@ -1,6 +1,6 @@
-//! The table of a [`Replica`]'s timers. Each part keeps its own, and reports [`Time::MAX`] while it is not set.
+//! All timers of a [`Replica`]. Each part keeps its own timers, and reports [`Time::MAX`] for a timer that is not set.
 //!
-//! Nothing dispatches on which timer has fired: [`Replica::advance`] lets every part do what is due.
+//! There is no dispatch by timer. [`Replica::advance`] lets every part do the work that is due.
 
 use consensus_api::{Engine, Time};
 
@@ -8,7 +8,7 @@ use crate::replica::Replica;
 use crate::replica::rest::Activity;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// When the engine is due: for its election timeout, heartbeat or retry.
+    /// Returns the engine's next deadline: an election timeout, a heartbeat or a retry.
     #[inline]
     pub(crate) fn tick_at(&self) -> Time {
         let Self { cx, engine, members, .. } = self;
@@ -16,18 +16,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if may_act && cx.activity != Activity::Resting { engine.deadline() } else { Time::MAX }
     }
 
-    /// When to call [`advance`](Self::advance) again if nothing happens before.
+    /// Returns the time at which the driver must call [`advance`](Self::advance) again, if no input arrives earlier.
     pub fn deadline(&self) -> Time {
         let Self { cx, log, requests, transfers, members, .. } = self;
         let timers = [
             self.tick_at(),
             // A proposal reaches its deadline.
             requests.proposals.next_expiry(),
-            // The backoff after a proposal that no leader took ends.
+            // The backoff after a rejected proposal ends.
             if requests.proposals.is_idle() { Time::MAX } else { requests.forwarding.pause.ends_at() },
             // A read reaches its deadline, or its round is retried.
             if requests.reads.have_no_work() { Time::MAX } else { requests.reads.next_deadline() },
-            // A leader whose disk is full offers leadership again.
+            // A leader whose disk is full tries to transfer leadership again.
             log.disk_space.next_offer(cx),
             if transfers.are_none() { Time::MAX } else { self.deadline_of_transfers() },
             if members.is_steady() { Time::MAX } else { self.deadline_of_members() },
@@ -37,9 +37,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     #[cold]
     fn deadline_of_transfers(&self) -> Time {
-        // A chunk of a snapshot is sent again, its progress is reported, or its peer is given up.
+        // A snapshot chunk is resent, a progress report is due, or a transfer fails.
         let sending = self.transfers.sending.next_deadline();
-        // A follower that sends a snapshot for this leader has been silent for too long.
+        // A follower's progress report on a delegated transfer is overdue.
         sending.min(self.transfers.delegations.next_deadline())
     }
 
@@ -48,15 +48,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Self { cx, members, .. } = self;
         let if_awake = |deadline| if cx.activity == Activity::Awake { deadline } else { Time::MAX };
         let timers = [
-            // The initial members are asked again, or the missing ones are reported to the operator.
+            // The initial members are queried again, or a warning about the missing members is due.
             members.bootstrap.as_ref().map_or(Time::MAX, |bootstrap| bootstrap.deadline()),
             // An admin request reaches its deadline, or is sent again.
             members.admin.next_deadline(),
-            // Addresses are asked for or recorded, or the transport forgets a removed member.
+            // Addresses are requested or recorded, or the transport forgets a removed member.
             if_awake(members.peers.next_deadline()),
-            // This node checks whether it was removed, or asks for its vote back.
+            // This node checks whether it was removed, or requests its promotion.
             members.removal.next_deadline(),
-            // Members are asked for their versions, or the wait for their versions or command forms ends.
+            // Members are queried for their versions, or the wait for their versions or command schemas ends.
             if_awake(members.versions.next_deadline()),
         ];
         timers.into_iter().min().unwrap_or(Time::MAX)

@@ -1,4 +1,4 @@
-//! Snapshots on their way between members.
+//! The methods of [`Replica`] that connect snapshot transfers with the engine and the driver.
 
 use std::cmp::Reverse;
 
@@ -11,19 +11,20 @@ use crate::replica::Replica;
 use crate::replica::outputs::Chunk;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// A peer needs a snapshot: from a follower, if this node leads and the options say so; else from this node.
+    /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source` says so.
     pub(crate) fn provide_snapshot(&mut self, to: NodeId) {
         if self.transfers.delegations.is_asked(to) {
             return;
         }
-        // A transfer that is under way from here continues, even if it was begun on behalf of a former leader.
+        // A transfer in flight from this node continues, even if a former leader delegated it.
         match self.best_follower(to).filter(|_| !self.transfers.sending.is_sending(to)) {
             Some(by) => self.transfers.delegate(to, by, self.log.compacted, &mut self.cx),
             None => self.transfers.send(to, &mut self.cx),
         }
     }
 
-    /// A follower that holds what the leader's log no longer does, as far as is known: of those with the least to send the furthest.
+    /// Returns the follower to delegate a transfer to. It must have all entries that the leader has compacted. Followers with fewer
+    /// delegated transfers are preferred, and then followers with a higher match index.
     fn best_follower(&self, to: NodeId) -> Option<NodeId> {
         if self.cx.options.snapshot_source == SnapshotSource::Leader || !self.cx.leads() {
             return None;
@@ -40,14 +41,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         best.map(|peer| peer.peer)
     }
 
-    /// A leader asks this node to send its newest snapshot to another, if it covers the log up to `least`.
+    /// Handles a leader's request to send this node's newest snapshot to `to`, if the snapshot reaches index `least`.
     pub(crate) fn snapshot_delegated(&mut self, leader: NodeId, to: NodeId, least: Index) {
         let has_it = self.apply.snapshot >= least && self.apply.snapshot > Index::ZERO;
         let is_peer = to != self.cx.identity.node && self.engine.membership().contains(to);
         self.transfers.send_for(leader, to, has_it && is_peer, &mut self.cx);
     }
 
-    /// The driver has carried out an [`Action::ReadChunk`](crate::Action::ReadChunk), or there is no such piece.
+    /// Reports the result of an [`Action::ReadChunk`](crate::Action::ReadChunk).
     pub fn chunk_read(&mut self, now: Time, to: NodeId, chunk: Result<Chunk, String>) {
         self.cx.now = now;
         match chunk {
@@ -65,12 +66,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// The driver has written a piece of a peer's snapshot, which is there up to `offset` now.
+    /// Reports that the snapshot at `index` from the peer `from` is written up to `offset`.
     pub fn chunk_written(&mut self, from: NodeId, index: Index, offset: u64) {
         self.cx.send(from, PeerMessage::ChunkTaken { index, offset });
     }
 
-    /// A peer's snapshot is complete and durable.
+    /// Reports that a peer's snapshot is complete and durable.
     pub fn snapshot_received(&mut self, now: Time, from: NodeId, mark: SnapshotMark, total: u64) {
         self.cx.now = now;
         let index = mark.index;
@@ -86,7 +87,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     #[cold]
     pub(crate) fn retry_transfers(&mut self) {
-        // If a log may have holes, any member sends to any other, and the leader itself may lack most.
+        // If the log may have holes, any member sends to any other member, and the leader itself may lag the most.
         let only_leaders_send = E::CAPABILITIES.leader && !E::CAPABILITIES.holes;
         if only_leaders_send && !self.cx.leads() {
             self.transfers.sending.clear();
@@ -97,14 +98,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.transfers.check_delegations(&mut self.cx);
     }
 
-    /// A snapshot that this node was sending reached its peer up to that entry or, for `None`, did not.
+    /// Ends this node's transfer to `to`. `upto` is the snapshot's index, or `None` after a failure.
     fn end_transfer(&mut self, to: NodeId, upto: Option<Index>) {
         if self.transfers.end(to, upto, &mut self.cx) {
             self.snapshot_sent(to, upto);
         }
     }
 
-    /// A snapshot that this node's engine wanted reached its peer up to that entry or, for `None`, did not.
+    /// Reports the end of a transfer to this node's engine. `upto` is the snapshot's index, or `None` after a failure.
     pub(crate) fn snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         if let Some(upto) = upto {
             self.apply.retention.expect(self.cx.now, to, upto.next());

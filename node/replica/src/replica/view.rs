@@ -1,4 +1,4 @@
-//! What can be seen of a [`Replica`] from outside.
+//! The read-only accessors of a [`Replica`].
 
 use consensus_api::{Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, Time};
 
@@ -8,7 +8,7 @@ use crate::replica::Replica;
 use crate::status::{Removal, StoreRefusal};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Whether no request, no write and no handover of leadership is under way.
+    /// Returns whether no request, log write or leadership transfer is in progress.
     pub fn is_quiet(&self) -> bool {
         (self.members.is_steady() || !self.members.admin.handing_over)
             && self.requests.proposals.is_empty()
@@ -16,111 +16,115 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.log.writes.is_idle()
     }
 
-    /// Whether a write is under way that the log has yet to report durable.
+    /// Returns whether a log write is in flight.
     pub fn is_writing(&self) -> bool {
         self.log.writes.is_writing()
     }
 
-    /// Whether so much waits for the log that no further frames should be taken in.
+    /// Returns whether the log's backlog is so large that the driver should stop receiving frames.
     pub fn is_log_behind(&self) -> bool {
         self.log.writes.is_behind()
     }
 
-    /// Whether peers still lack what the next entries would carry at no cost, such as the commit index. See [`Engine::has_news`].
+    /// Returns whether the engine has an unsent commit index or similar state, which the next entries would carry at no cost. See
+    /// [`Engine::has_news`].
     pub fn has_news(&self) -> bool {
         self.stopped.is_none() && self.engine.has_news()
     }
 
-    /// Why the replica has stopped, if it has.
+    /// Returns the cause of the stop, or `None` while the replica runs.
     pub fn stopped(&self) -> Option<&str> {
         self.stopped.as_deref()
     }
 
-    /// The node's identity.
+    /// Returns the node's identity.
     pub const fn identity(&self) -> &Identity {
         &self.cx.identity
     }
 
-    /// When the last call began.
+    /// Returns the time that the last call passed.
     pub const fn now(&self) -> Time {
         self.cx.now
     }
 
+    /// Returns the node's options.
     pub fn options(&self) -> &NodeConfig {
         &self.cx.options
     }
 
-    /// The engine, for reading.
+    /// Returns the engine.
     pub const fn engine(&self) -> &E {
         &self.engine
     }
 
-    /// The engine's role, generation, leader and positions in the log.
+    /// Returns the engine's status: its role, generation, leader and log indexes.
     pub const fn standing(&self) -> EngineStatus {
         self.cx.standing
     }
 
-    /// Everything up to here is applied.
+    /// Returns the applied index.
     pub const fn applied_index(&self) -> Index {
         self.apply.queue.applied()
     }
 
-    /// The last entry covered by the newest snapshot.
+    /// Returns the last index of the newest snapshot.
     pub const fn snapshot_index(&self) -> Index {
         self.apply.snapshot
     }
 
-    /// Whether this peer is being sent a snapshot.
+    /// Returns whether this node is sending a snapshot to `to`.
     pub fn is_sending_snapshot(&self, to: NodeId) -> bool {
         self.transfers.sending.is_sending(to)
     }
 
-    /// Bytes of recent entries held in memory.
+    /// Returns the size of the entry cache in bytes.
     pub const fn cached_bytes(&self) -> usize {
         self.log.cache.bytes()
     }
 
-    /// Whether the entry at `index` is among the recent ones held in memory.
+    /// Returns whether the entry at `index` is in the cache.
     pub fn caches(&self, index: Index) -> bool {
         self.log.cache.get(index).is_some()
     }
 
-    /// Counts all notes so far.
+    /// Returns a counter that increases whenever the warnings change.
     pub const fn noted(&self) -> u64 {
         self.cx.notes.count
     }
 
-    /// Notes for the operator, the newest last.
+    /// Returns the recent warnings for the operator, with the newest last.
     pub fn notes(&self) -> &[String] {
         self.cx.notes.texts()
     }
 
-    /// The log time, by the clocks of a majority. `None` after a start, while missing voters may change it and have time to answer.
+    /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
+    /// outstanding.
     pub fn log_time(&self, now: Time) -> Option<LogTime> {
         self.requests.forwarding.clocks.log_time(now)
     }
 
-    /// How this node learned that it was removed from the cluster, if it was.
+    /// Returns the evidence that this node was removed from the cluster, if any.
     pub fn removal(&self) -> Option<Removal> {
         self.members.removal.removal()
     }
 
-    /// Disks that send as members for which other disks are recorded. This node's own may be among them.
+    /// Returns the stores that are rejected because the membership records another store for their node. This node's own store may be among
+    /// them.
     pub fn refused_stores(&self) -> Vec<StoreRefusal> {
         self.members.refused_stores(self.engine.membership(), &self.cx)
     }
 
-    /// How far the members have come with an upgrade.
+    /// Returns the progress of a rolling upgrade.
     pub fn upgrade(&self) -> Upgrade {
         self.members.versions.upgrade(self.cx.identity.node, self.engine.membership())
     }
 
-    /// Counts changes of [`upgrade`](Self::upgrade).
+    /// Returns a counter that increases whenever [`upgrade`](Self::upgrade) changes.
     pub fn upgrade_changes(&self) -> u64 {
         self.members.upgrade_changes()
     }
 
-    /// Why this node, which led that generation a moment ago, no longer leads, as far as it knows.
+    /// Returns the likely reason why this node has just lost the leadership of generation `led`.
     pub fn why_leadership_ended(&self, now: Time, led: Generation) -> &'static str {
         let silence_max = self.cx.options.election_timeout_min / 2;
         let another_leads = self.cx.standing.generation > led;

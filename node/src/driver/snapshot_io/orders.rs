@@ -1,4 +1,4 @@
-//! [`ChunkOrders`]: sends orders to the task that reads and writes snapshots, and has those closed that are no longer needed.
+//! [`SnapshotIoHandle`]: sends requests to the snapshot I/O task, and closes the snapshots that are no longer needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,16 +9,17 @@ use tokio::task::JoinHandle;
 
 use crate::driver::snapshot_io::ChunkOrder;
 
-/// After so long without a piece a received snapshot is closed. If the peer comes back, it continues where it stopped.
+/// Time without a chunk after which an incoming snapshot is closed. The peer can resume the transfer later.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Orders for pieces of snapshots. Remembers which are open: their files take room on the disk even if there is a newer one.
+/// The driver's handle to the snapshot I/O task. It tracks the open snapshots, because their files occupy disk space even after a newer
+/// snapshot has replaced them.
 #[derive(Debug)]
 pub(crate) struct ChunkOrders {
     orders: UnboundedSender<ChunkOrder>,
     task: JoinHandle<()>,
     sending: BTreeSet<NodeId>,
-    /// With the time of the last piece.
+    /// The senders of incoming snapshots, with the time of their last chunk.
     receiving: BTreeMap<NodeId, Time>,
 }
 
@@ -27,7 +28,7 @@ impl ChunkOrders {
         Self { orders, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
     }
 
-    /// Has the task close all snapshots, and waits until it has.
+    /// Ends the task, and waits until it has closed all snapshots.
     pub(crate) async fn end(self) {
         drop(self.orders);
         let _ = self.task.await;
@@ -39,11 +40,11 @@ impl ChunkOrders {
             ChunkOrder::Write(write) => drop(self.receiving.insert(write.from, now)),
             ChunkOrder::Sent(_) | ChunkOrder::Silent(_) => {}
         }
-        // The task that takes orders lives as long as this, unless it panics, which it reports.
+        // The task outlives this handle unless it panics, and it reports a panic.
         let _ = self.orders.unbounded_send(order);
     }
 
-    /// Has snapshots closed whose transfers have ended, or whose senders are silent.
+    /// Closes the snapshots whose transfers have ended, or whose senders have timed out.
     pub(crate) fn close(&mut self, now: Time, is_sending: impl Fn(NodeId) -> bool) {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;

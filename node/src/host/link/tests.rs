@@ -1,4 +1,4 @@
-//! A model of the link between two hosts, checked whole: every order of listings, pulses, losses, duplicates and restarts up to a bound.
+//! Model checking of [`Link`]: explores every order of record changes, host heartbeats, losses, duplicates and restarts up to a bound.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -7,16 +7,16 @@ use consensus_api::NodeId;
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Rounds of pulses without a fault, after which all must be well again.
+/// Number of fault-free rounds of host heartbeats within which the hosts must converge.
 const ROUNDS_MAX: usize = 3;
 
-/// A host that leads, one that follows, and what is on its way. Time stands still, unless a round is made.
+/// A leading host, a following host, and the signals in flight. Time advances only in explicit steps.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Model {
     links: [Link; 2],
-    /// With the place of the receiver; a pulse also with what its sender had listed.
+    /// Each signal with its receiver's position. A host heartbeat also has the records that its sender had at the time.
     signals: Vec<(usize, Signal, Listed)>,
-    /// What the replicas of the second host were told.
+    /// The records that the replicas of the following host were notified of.
     told: Listed,
     now: Time,
     restarts: u64,
@@ -38,7 +38,7 @@ fn listing(round: u64) -> Listing {
 }
 
 impl Model {
-    /// Group 1 rests.
+    /// Returns a model in which group 1 is quiescent.
     fn new() -> Self {
         let links = [Link::new(1 << 20), Link::new(2 << 20)];
         let mut model = Self { links, signals: Vec::new(), told: Listed::new(), now: Time(1), restarts: 0 };
@@ -113,7 +113,7 @@ impl Model {
             && leads.answered_at == Some(self.now)
     }
 
-    /// Lets rounds pass without a fault, until all is well.
+    /// Runs fault-free rounds until the hosts have converged.
     fn settle(&mut self) {
         for _ in 0..=ROUNDS_MAX {
             self.pass(TIMEOUT / 10);
@@ -131,7 +131,7 @@ impl Model {
         panic!("the two hosts differ after {ROUNDS_MAX} rounds without a fault");
     }
 
-    /// All that may happen next.
+    /// Returns all successor states.
     fn next(&self) -> Vec<Self> {
         let after = |change: &dyn Fn(&mut Self)| {
             let mut model = self.clone();
@@ -160,7 +160,7 @@ impl Model {
     }
 }
 
-/// Visits every state that so many steps lead to. Returns their number.
+/// Visits every state that is reachable within `steps` steps. Returns the number of states.
 fn search(start: Model, steps: usize) -> usize {
     let (mut seen, mut level) = (HashSet::new(), vec![start]);
     for _ in 0..steps {
@@ -179,7 +179,7 @@ fn search(start: Model, steps: usize) -> usize {
     seen.len()
 }
 
-/// A roll is on its way to a follower that has missed a change.
+/// Returns a model with a full resync in flight to a follower that has missed a change.
 fn amid_a_roll() -> Model {
     let mut model = Model::new();
     model.links[0].list(GroupId(2), listing(1));

@@ -1,4 +1,4 @@
-//! How a leader that rests lists its group with the other hosts, and how a follower finds and follows that listing.
+//! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower against such a record.
 
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
@@ -12,7 +12,7 @@ use crate::lock::lock;
 use replica::Activity;
 use replica::Replica;
 
-/// Where a leader rests.
+/// The generation and the commit index at which a leader is quiescent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Listed {
     generation: Generation,
@@ -20,13 +20,14 @@ pub(super) struct Listed {
 }
 
 impl Listed {
+    /// Returns whether the local engine follows this leader.
     fn is_followed(self, standing: &EngineStatus) -> bool {
         standing.generation == self.generation && standing.leader == Some(self.generation.node)
     }
 }
 
 impl Tenancy {
-    /// Finds the listing of the newest leader.
+    /// Looks up the quiescence record of the newest leader, and passes its heartbeat to a replica that is behind.
     #[cold]
     pub(super) fn look_for_listing<E: Engine, P, R>(&mut self, replica: &mut Replica<E, P, R>, now: Time) {
         let post = &self.claim.0;
@@ -46,12 +47,13 @@ impl Tenancy {
             replica.take_heartbeat(now, listed.generation.node, heartbeat);
         }
         if program != replica.program() && replica.activity() == Activity::Listening {
-            // The others must learn what this program reads before they propose anything.
+            // The other members must learn this node's command schema before they propose anything.
             replica.set_activity(Activity::Awake);
             replica.greet_all(now);
         }
     }
 
+    /// Reports the latest host heartbeats of the followers or of the leader to the engine.
     #[cold]
     pub(super) fn hear_pulses<E: Engine, P, R>(&self, replica: &mut Replica<E, P, R>) {
         let peers = lock(&self.exchange().peers);
@@ -70,7 +72,8 @@ impl Tenancy {
         }
     }
 
-    /// Whether a leader rests whose host vouches for it, and this follower is where it says. Asks the leader to wake if it is elsewhere.
+    /// Returns whether the leader is quiescent, its record is confirmed, and this follower's state matches the record. Asks the leader to
+    /// wake if a mismatch lasts for a heartbeat.
     pub(super) fn is_as_listed(&mut self, standing: &EngineStatus, now: Time) -> bool {
         let Some(listed) = self.listed else {
             self.wake_at = Time::MAX;
@@ -90,12 +93,12 @@ impl Tenancy {
             peers.signal(leader, &Signal::Wake(post.group));
             self.wake_at = Time::MAX;
         }
-        // Not at once: the signal that ends the listing may be just behind the entries that follow it.
+        // Wait for a heartbeat first, because the signal that removes the record may arrive just after the leader's new entries.
         self.wake_at = self.wake_at.min(now + heartbeat);
         false
     }
 
-    /// Lists the group with the hosts of its members, unless it is listed. Returns whether it is.
+    /// Sends a quiescence record to the hosts of all members, unless that has been done. Returns whether the record is published.
     pub(super) fn list<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>) -> bool {
         if self.lists {
             return true;
@@ -109,7 +112,7 @@ impl Tenancy {
             return false;
         };
         let mut peers = lock(&post.exchange.peers);
-        // A member of group 0 may be a node without a host, which must get no bundle.
+        // A member of group 0 may be a plain node, which must not get bundles.
         if heartbeats.iter().any(|(member, _)| post.group == GroupId::ZERO && peers.link(*member).is_none()) {
             return false;
         }
@@ -122,7 +125,7 @@ impl Tenancy {
         true
     }
 
-    /// Ends the listings of this leader.
+    /// Withdraws this leader's quiescence record from all hosts.
     pub(crate) fn unlist(&mut self) {
         self.lists &= !mutated("host/listed-for-ever");
         if !std::mem::take(&mut self.lists) {
@@ -136,7 +139,7 @@ impl Tenancy {
     }
 }
 
-/// Only a leader's own host can list its group.
+/// Returns the record of `group` with the highest generation. Only a record from the leader's own host counts.
 fn newest_listing(peers: &mut Peers, group: GroupId) -> Option<&mut Listing> {
     let listings = peers.by_node.iter_mut().filter_map(|(node, peer)| {
         let is_heard = peer.link.trust != Trust::Silent;

@@ -1,4 +1,4 @@
-//! An exporter that drops what is not touched.
+//! Tests that idle metrics are touched, so that exporters do not drop them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use metrics::{CounterFn, Key, KeyName, Metadata, Recorder, SharedString, with_lo
 use super::*;
 use crate::fixtures::identity;
 
-/// Knows how often one counter was touched.
+/// A recorder that counts the updates of the election counter.
 #[derive(Default)]
 struct Touches(Arc<Touched>);
 

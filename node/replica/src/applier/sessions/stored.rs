@@ -1,11 +1,11 @@
-//! [`SessionsStored`]: the format of sessions in a snapshot.
+//! [`SessionsSnapshot`]: the encoding of the session table in a snapshot.
 //!
 //! ```text
 //!  u64  length of all that follows
 //!  per session, by id:
-//!    u64  index   u32  offset   u64  idle_max_ms   u64  ends   u64  acknowledged
-//!    u32  number of answers; per answer, by sequence:
-//!      u64  sequence   u32  length, or ffff_ffff for one that was too large to keep   bytes
+//!    u64  index   u32  offset   u64  idle_max_ms   u64  expires_at   u64  acknowledged
+//!    u32  number of responses; per response, by sequence:
+//!      u64  sequence   u32  length, or ffff_ffff if the response is not cached   bytes
 //! ```
 
 use std::collections::BTreeMap;
@@ -17,22 +17,23 @@ use consensus_api::{Failure, Index, LogTime, SessionId};
 
 use crate::applier::sessions::{Limits, Remembered, Session, Sessions};
 
-/// All sessions at one moment, to be written out.
+/// A snapshot of the session table.
 #[derive(Debug)]
 pub(crate) struct SessionsStored(BTreeMap<SessionId, Arc<Session>>);
 
+/// The length that marks a response which is not cached.
 const TOO_LARGE: u32 = u32::MAX;
 
 impl Sessions {
-    /// All sessions as they are now. Cheap: the answers are shared.
+    /// Takes a snapshot of the table. The responses are shared, not copied.
     pub(crate) fn store(&self) -> SessionsStored {
         SessionsStored(self.table.clone())
     }
 
-    /// Reads back what [`SessionsStored::write_to`] wrote.
+    /// Reads a table that [`SessionsSnapshot::write_to`] wrote.
     ///
     /// # Errors
-    /// [`Failure`] when the bytes are something else.
+    /// [`Failure`] if the bytes are truncated or malformed.
     pub(crate) fn restore(limits: &'static Limits, from: &mut dyn Read) -> Result<Self, Failure> {
         let mut len = [0; 8];
         from.read_exact(&mut len)?;
@@ -56,10 +57,11 @@ impl Sessions {
 }
 
 impl SessionsStored {
-    /// Writes the sessions in the format above, without those that have ended by `time`: a restored replica would end them at once.
+    /// Writes the sessions in the format that the module describes. Omits sessions that have expired by `time`, because a restored replica
+    /// would remove them at once.
     ///
     /// # Errors
-    /// Whatever the writer reports.
+    /// The error of `out`.
     pub(crate) fn write_to(&self, time: LogTime, out: &mut dyn Write) -> io::Result<()> {
         let lasting = || self.0.iter().filter(|(_, session)| session.ends >= time);
         let len: usize = lasting().map(|(_, session)| stored_len(session)).sum();
@@ -119,7 +121,7 @@ fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
                 if requested > available {
                     return Err(TryGetError { requested, available });
                 }
-                // A copy, so that a small answer does not keep the bytes of the whole snapshot alive.
+                // Copy, so that a small response does not keep the whole buffer alive.
                 Remembered::Answer(Bytes::copy_from_slice(&from.split_to(requested)))
             }
         };

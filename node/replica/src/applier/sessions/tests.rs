@@ -1,4 +1,4 @@
-//! Sessions against a naive model: lists, walked from end to end, with no order kept and no sum carried along.
+//! Tests [`Sessions`] against a naive model that scans unordered lists and recomputes every sum.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const LIMITS: &Limits = &Limits {
     idle_max_ms: 50,
 };
 
-/// One thing that happens. Sessions are named by the order in which they were opened.
+/// An operation on the session table. `session` counts back from the next session to be opened.
 #[derive(Clone, Debug)]
 enum Step {
     Open { idle_max_ms: u64 },

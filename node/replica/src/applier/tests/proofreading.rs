@@ -1,4 +1,4 @@
-//! Every snapshot up to a size is read back, whatever the build profile.
+//! Tests that every snapshot up to the size limit is verified, in any build profile.
 
 use std::io::Read;
 
@@ -7,7 +7,7 @@ use consensus_api::{ApplyContext, Failure, Membership, SerdeSnapshot, StateMachi
 use crate::applier::Applier;
 use crate::applier::proofreading::READ_BACK_BYTES_MAX;
 
-/// Writes this many bytes, and cannot read them.
+/// A state machine whose snapshot has the given number of bytes and cannot be restored.
 struct Unreadable(usize);
 
 impl StateMachine for Unreadable {

@@ -1,4 +1,4 @@
-//! What members agree on, as the applier sees it; and snapshots that are read back as they are written.
+//! Tests of version agreements in the applier, and of snapshot verification on a thread.
 
 use std::io::Write;
 
@@ -9,7 +9,7 @@ use super::super::*;
 use super::written;
 use crate::fixtures::{entry, voters};
 
-/// Adds up; from version 1 on twice as much.
+/// Adds up its commands. From version 1 on, it adds each command twice.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Counter {
     sum: u64,
@@ -83,7 +83,7 @@ fn a_member_that_is_too_old_is_refused_before_anything_that_it_cannot_read() {
     assert!(failure.0.contains("as the snapshot says, and this node runs version 1"), "{failure}");
 }
 
-/// Writes more than it reads.
+/// A state machine that cannot restore a snapshot which contains the byte 7.
 #[derive(Default)]
 struct Careless(Vec<u8>);
 

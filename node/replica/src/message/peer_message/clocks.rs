@@ -1,34 +1,35 @@
-//! [`ClockMessage`]: questions and answers about the members' clocks.
+//! [`ClockMessage`]: queries for the members' clocks, and their responses.
 //!
-//! Members of the first release do not know them. So the question has the form of a read, with an id that no read has. They answer it as a
-//! read, which shows that they report no clock. The answer, which they could not read, goes only to members that have asked.
+//! Release 0.1.0 does not know these messages. So a query is encoded as a read with an ID that no real read has. An old member responds as
+//! it would to a read, which shows that it reports no clock. It cannot decode a real reading, but readings are sent only in response to a
+//! query.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Incarnation, Index, LogTime, MessageError, ReadId, Time};
 
 use crate::message::peer_message::PeerMessage;
 
-/// A question or an answer about clocks.
+/// A clock query or its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClockMessage {
-    /// Asks what the receiver's clocks show. `asked` is the sender's monotonic time, in this incarnation.
+    /// Requests the receiver's clock readings. `asked` is the sender's monotonic time in this incarnation.
     Query { incarnation: Incarnation, asked: Time },
-    /// What the sender's clocks showed when that question came.
+    /// The sender's clock readings at the time when it received the query.
     Reading { incarnation: Incarnation, asked: Time, reading: ClockReading },
 }
 
-/// What the clocks of a member show. One of the first release reports nothing.
+/// The clock readings of a member. Release 0.1.0 reports neither clock.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClockReading {
-    /// Its wall clock.
+    /// The member's wall clock.
     pub(crate) wall: Option<LogTime>,
-    /// Its log time, if that rests on a majority of clocks.
+    /// The member's log time, if it is based on a majority of clocks.
     pub(crate) log: Option<LogTime>,
 }
 
-/// Marks a question in the byte in which a read says whether a lease may answer it. Members of the first release take all but 0 for yes.
+/// The value of a read's `lease` byte that marks a clock query. Release 0.1.0 reads any nonzero value as `true`.
 const WANTED: u8 = 2;
-/// Set in the id of a question. A member that takes it for a read answers under that id.
+/// Bit that is set in the read ID of a clock query. A member that treats the query as a read responds with that ID.
 const FOR_A_CLOCK: u64 = 1 << 63;
 
 impl ClockMessage {
@@ -56,7 +57,7 @@ impl ClockMessage {
     }
 }
 
-/// Decodes a read, or a question about clocks.
+/// Decodes a read or a clock query.
 pub(crate) fn get_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (incarnation, id) = (Incarnation(from.try_get_u64_le()?), from.try_get_u64_le()?);
     Ok(match from.try_get_u8()? {
@@ -65,7 +66,7 @@ pub(crate) fn get_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageErr
     })
 }
 
-/// Decodes the answer to a read, or the one that a member of the first release gives to a question about clocks.
+/// Decodes a read response, or the response of release 0.1.0 to a clock query.
 pub(crate) fn get_read_answer<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (incarnation, id) = (Incarnation(from.try_get_u64_le()?), from.try_get_u64_le()?);
     let (found, index) = (from.try_get_u8()? != 0, Index(from.try_get_u64_le()?));
@@ -76,7 +77,7 @@ pub(crate) fn get_read_answer<M>(from: &mut Bytes) -> Result<PeerMessage<M>, Mes
     Ok(PeerMessage::ReadAnswer { incarnation, id: ReadId(id), index: found.then_some(index) })
 }
 
-/// Decodes what clocks show; 0 means none.
+/// Decodes a clock reading. The value 0 means that a clock is not reported.
 pub(crate) fn get_reading<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (incarnation, asked) = (Incarnation(from.try_get_u64_le()?), Time(from.try_get_u64_le()?));
     let [wall, log] = [from.try_get_u64_le()?, from.try_get_u64_le()?]

@@ -1,4 +1,4 @@
-//! The messages between nodes, byte by byte, and what becomes of damaged ones.
+//! Golden bytes of the peer messages, and decoding of damaged messages.
 
 use consensus_api::{Entry, EntryKind, LogTime, PROTOCOL_VERSION, ProposalId, Time, record};
 
@@ -19,11 +19,11 @@ impl Message for Sound {
     }
 }
 
-/// The disk that every message comes from. Its bytes follow the first.
+/// The sender's store ID in all test messages. It is encoded after the first byte.
 const STORE: StoreId = StoreId(0xa7);
 const STORE_BYTES: &str = "a7000000000000000000000000000000";
 
-/// One message of each kind, with its bytes in protocol version 1, without the disk.
+/// Returns a message of each kind, with its encoding in protocol version 1 without the store ID.
 fn golden() -> Vec<(PeerMessage<Sound>, &'static str)> {
     let (incarnation, asked) = (Incarnation(8), Time(3));
     let reading = ClockReading { wall: Some(LogTime(9)), log: None };
@@ -149,11 +149,10 @@ fn others() -> Vec<(PeerMessage<Sound>, &'static str)> {
     ]
 }
 
-/// The bytes before every admin request: the generation, the incarnation and the sequence.
+/// The prefix of every admin request: the kind, the generation, the incarnation and the sequence number.
 const ADMIN: &str = "08 0700000000000000 0200000000000000 0800000000000000 0400000000000000";
 
-/// When this fails, nodes of the old build and the new one no longer understand each other: raise `PROTOCOL_VERSION`,
-/// and put the new bytes beside the old ones.
+/// A failure means that old and new builds are incompatible. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
 #[test]
 fn the_bytes_of_protocol_version_1() {
     assert_eq!(PROTOCOL_VERSION, 1, "the bytes above are those of version 1");
@@ -171,7 +170,7 @@ fn the_bytes_of_protocol_version_1() {
         assert_eq!(format!("{head:x}"), golden, "{message:?}");
         assert_eq!(opened(head), Ok((STORE, message)));
     }
-    // None is missing: every known kind is above.
+    // Every kind that the decoder knows has golden bytes.
     for kind in 0..HEADER_APART {
         let noise = Bytes::from([&[kind][..], &[0; 100]].concat());
         let is_known = opened(noise) != Err(MessageError("unknown kind"));
@@ -180,7 +179,7 @@ fn the_bytes_of_protocol_version_1() {
     }
 }
 
-/// The head of a message without an attachment.
+/// Returns the frame head of a message without an attachment.
 fn sealed(message: &PeerMessage<Sound>) -> Bytes {
     message.seal(STORE, Attachment::default(), &mut BytesMut::new()).head
 }
@@ -189,7 +188,7 @@ fn opened(head: Bytes) -> Result<(StoreId, PeerMessage<Sound>), MessageError> {
     PeerMessage::open(Frame { head, body: Bytes::new() }).map(|(store, message, _)| (store, message))
 }
 
-/// A member of the first release takes a question about clocks for a read that a lease may answer, and refuses it.
+/// Release 0.1.0 treats a clock query as a lease read, and rejects it.
 #[test]
 fn who_knows_nothing_of_clocks_says_so() {
     let (incarnation, asked) = (Incarnation(8), Time(3));
@@ -231,14 +230,14 @@ fn no_part_of_a_message_is_that_message() {
     for (message, _) in golden() {
         let head = sealed(&message);
         for cut in 0..head.len() {
-            // A text that ends early is still a text.
+            // A truncated string still decodes, as a different message.
             let read = opened(head.slice(..cut)).map(|(_, read)| read);
             assert_ne!(read.as_ref(), Ok(&message), "cut at {cut}");
         }
     }
 }
 
-/// Whatever a byte is changed to, the result is no panic, and no more than the bytes say.
+/// No corrupted byte causes a panic, or a message that is much larger than its frame.
 #[test]
 fn every_damaged_byte_is_an_error_or_another_message() {
     for (message, _) in golden() {

@@ -1,26 +1,26 @@
-//! [`StoreVerdict`]: what a node answers to a store that sends as a member.
+//! [`StoreVerdict`]: a node's response to a store that sends as a member.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, MessageError, StoreId};
 
-/// The answer to a disk that sends as a member.
+/// The sender's record of the receiver's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StoreVerdict {
-    /// The sender is about to bootstrap the cluster, too, and has the receiver among its initial members.
+    /// The sender is also bootstrapping the cluster, and the receiver is among its initial members.
     Bootstrapping,
-    /// The sender is a member, and has this disk recorded for the receiver; zero if none in particular.
+    /// The sender is a member, and has recorded this store for the receiver. Zero accepts any store.
     KnownBy(StoreId),
-    /// The sender is a member. The receiver was added to the cluster, and no disk of it is recorded yet.
+    /// The sender is a member. The receiver was added to the cluster, and its store is not recorded yet.
     Awaited,
-    /// The receiver lags behind: the log lists the sender's disk as of this committed entry.
+    /// The receiver lags behind: the membership records the sender's store as of the committed entry `as_of`.
     KnownSince { as_of: Index },
-    /// The receiver is not a member, as of the last committed entry that the sender has reached.
+    /// The receiver is not a member as of `as_of`, the last committed entry that the sender has reached.
     Unknown { as_of: Index },
 }
 
 impl StoreVerdict {
-    /// Whether the sender counts this store as the receiver's.
+    /// Returns whether the sender accepts `store` as the receiver's store.
     pub(crate) fn accepts(self, store: StoreId) -> bool {
         let Self::KnownBy(known) = self else { return false };
         let mut is_known = known == store || known == StoreId::default();

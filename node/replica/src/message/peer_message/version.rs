@@ -1,5 +1,5 @@
-//! Messages that members of the first release cannot read. They have the form of a verdict for a disk that does not exist, so those members
-//! drop them. The constants below take the place of that disk.
+//! The encoding of messages that release 0.1.0 does not know. Each is encoded as a verdict for a reserved store ID, so that release drops
+//! it. Real store IDs are random, and do not collide with the reserved IDs.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{MessageError, StoreId};
@@ -8,16 +8,16 @@ use crate::cluster_version::ClusterVersion;
 use crate::message::given_state::GivenState;
 use crate::message::peer_message::PeerMessage;
 
-/// The ids of disks are random, so no disk has this one.
+/// Reserved store ID that marks a [`PeerMessage::Version`].
 pub(crate) const VERSION_MARK: StoreId = StoreId(u128::from_le_bytes(*b"version of node:"));
 
-/// Nor this one.
+/// Reserved store ID that marks a [`PeerMessage::GivenState`].
 pub(crate) const GIVEN_STATE_MARK: StoreId = StoreId(u128::from_le_bytes(*b"state of founder"));
 
-/// The mark of a message whose only content is its attachment, a hello.
+/// Reserved store ID that marks a [`PeerMessage::Hello`].
 pub(crate) const HELLO_MARK: StoreId = StoreId(u128::from_le_bytes(*b"hello of cluster"));
 
-/// The body of a verdict, which versions before 0.1.2 expect behind the mark.
+/// The body of a verdict, which versions before 0.1.2 expect after the store ID.
 const PADDING: [u8; 17] = [2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 pub(crate) fn put_hello(out: &mut BytesMut) {
@@ -31,7 +31,8 @@ pub(crate) fn get_hello<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageEr
     if padding == PADDING { Ok(PeerMessage::Hello) } else { Err(MessageError("an unknown hello")) }
 }
 
-/// 8 bytes for the version, 1 for `asks`, 3 that are 0, and 4 for the [digest](consensus_api::PayloadSchema::digest) of the form of commands.
+/// Encodes a version message: 8 bytes for the version, 1 for `asks`, 3 zero bytes, and 4 for the
+/// [digest](consensus_api::PayloadSchema::digest) of the command schema.
 pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, form: u32) {
     out.put_u128_le(VERSION_MARK.0);
     out.put_u8(2);
@@ -63,7 +64,7 @@ pub(crate) fn get<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     Ok(PeerMessage::Version { version, asks, form })
 }
 
-/// The marker of [`PeerMessage::DurableStates`].
+/// Reserved store ID that marks a [`PeerMessage::DurableStates`].
 pub(crate) const DURABLE_STATES_MARK: StoreId = StoreId(u128::from_le_bytes(*b"states of store:"));
 
 pub(crate) fn put_store(out: &mut BytesMut, store: StoreId) {

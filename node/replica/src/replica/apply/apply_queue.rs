@@ -1,4 +1,4 @@
-//! [`ApplyQueue`]: committed entries on their way to the state machine, and when a snapshot is due.
+//! [`ApplyQueue`]: flow control for committed entries on their way to the state machine, and the snapshot schedule.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,69 +10,71 @@ use crate::replica::apply::log_offsets::LogOffsets;
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Load, LoadPurpose};
 
-/// What the state machine was given, and what it has applied.
+/// Tracks which entries were dispatched to the state machine and which are applied.
 #[derive(Debug)]
 pub(crate) struct ApplyQueue {
     config: Arc<NodeConfig>,
     bytes_max: usize,
-    /// The next entry to hand over.
+    /// Index of the next entry to dispatch.
     next: Index,
     applied: Index,
-    /// Entries handed over and not applied yet, with their bytes.
+    /// Index and size of each entry that is dispatched but not applied.
     under_way: VecDeque<(Index, usize)>,
     bytes_under_way: usize,
-    /// The last entry of the snapshot that is being restored.
+    /// The last index of the snapshot that is being restored.
     restoring: Option<Index>,
-    /// So many bytes may be handed over before they are durable here.
+    /// Maximum bytes of entries that may be dispatched before they are durable on this node.
     ahead_bytes_max: usize,
-    /// Entries handed over that are not durable here yet, with their bytes.
+    /// Index and size of each dispatched entry that is not yet durable on this node.
     ahead: VecDeque<(Index, usize)>,
     bytes_ahead: usize,
-    /// Entries read from disk, from `next` on.
+    /// Entries that were read from disk, starting at `next`.
     loaded: VecDeque<Entry>,
     loading: bool,
-    /// Log handed over since the newest snapshot.
+    /// Bytes of entries dispatched since the newest snapshot.
     bytes_since: u64,
     entries_since: u64,
     snapshotting: bool,
-    /// A request waits for a snapshot.
+    /// Whether a request waits for a snapshot.
     wanted: bool,
-    /// The room of its entries is needed.
     compaction: Compaction,
     first_snapshot: FirstSnapshot,
-    /// How far back the log is kept behind a snapshot: usually, and for members that lag.
+    /// Log offsets that locate the usual retention limit, `keep_bytes`.
     near: LogOffsets,
+    /// Log offsets that locate the retention limit for lagging members, `keep_bytes_max`.
     far: LogOffsets,
     bytes_total: u64,
 }
 
-/// A cluster that began with a version before 0.1.2 may have a state that is in no entry. A member that got only the log would lack it.
+/// The state of the snapshot that replaces entry 1. A cluster that was bootstrapped before version 0.1.2 may have an initial state that no
+/// entry contains. A new member that received only the log would lack that state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FirstSnapshot {
-    /// It has replaced the first entry, or the cluster began without a state.
+    /// A snapshot has replaced entry 1, or the cluster has no initial state.
     Unneeded,
-    /// No new member has needed it yet. The state machine can take it once it has got this entry.
+    /// No new member has needed the snapshot yet. It can be taken once this entry is dispatched.
     Deferred(Index),
-    /// It is taken as soon as the state machine has got this entry.
+    /// The snapshot is due as soon as this entry is dispatched.
     DueAfter(Index),
-    /// It is being taken. If that fails, the next snapshot follows the policy.
+    /// The snapshot is being taken. If it fails, the next snapshot follows the usual schedule.
     Begun,
 }
 
-/// Behind the first snapshot the log keeps nothing before this. A member without a log is then sent the snapshot.
+/// The lowest index that the log retains behind the first snapshot. A member with an empty log then gets the snapshot.
 const SECOND_ENTRY: Index = Index(2);
 
-/// When the log is compacted, and how far.
+/// The state of a compaction that a host requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Compaction {
+    /// No compaction is requested, so the options decide.
     ByPolicy,
-    /// The log is shared, and the room of these entries is needed: a snapshot is due.
+    /// The shared log needs the space of this group's entries, so a snapshot is due.
     Wanted,
-    /// Behind the snapshot under way only what lagging members need is kept.
+    /// The requested snapshot is being taken. Only the entries that lagging members need are retained behind it.
     Begun,
 }
 
-/// The largest and smallest distance between two points of the log whose offset is remembered.
+/// Bounds on the distance in bytes between 2 sampled log offsets.
 const POINT_BYTES_MAX: u64 = 256 << 10;
 const POINT_BYTES_MIN: u64 = 512;
 
@@ -106,7 +108,7 @@ impl ApplyQueue {
         }
     }
 
-    /// Whether the state machine has nothing to do, and no snapshot is due.
+    /// Returns whether the state machine has no work, and no snapshot is due.
     pub(crate) fn is_idle(&self) -> bool {
         self.applied.next() == self.next
             && !self.loading
@@ -133,7 +135,7 @@ impl ApplyQueue {
         self.applied
     }
 
-    /// Has the next entries read from disk, up to this one. `epoch` is that of the log.
+    /// Requests a read of the next entries, up to `upto`, from disk. `epoch` is the log's truncation count.
     pub(crate) fn read_upto(&mut self, upto: Index, epoch: u64, cx: &mut Context) {
         if !std::mem::replace(&mut self.loading, true) {
             let (range, bytes_max) = (self.next..upto.next(), cx.options.inflight_frame_bytes_max);
@@ -141,7 +143,7 @@ impl ApplyQueue {
         }
     }
 
-    /// The driver has read entries from disk, from `first` on.
+    /// Stores the entries that the driver has read from disk, starting at `first`.
     pub(crate) fn loaded(&mut self, first: Index, entries: Vec<Entry>) {
         self.loading = false;
         if first == self.next {
@@ -149,13 +151,13 @@ impl ApplyQueue {
         }
     }
 
-    /// Entry `next`, if it was read from disk.
+    /// Takes entry `next`, if it was read from disk.
     pub(crate) fn take_loaded(&mut self) -> Option<Entry> {
         self.loaded.pop_front().filter(|entry| entry.index == self.next)
     }
 
-    /// Whether the state machine can be given more. While it restores a snapshot it gets nothing: the entries wait on disk, because the
-    /// state alone may take all the memory there is.
+    /// Returns whether more entries can be dispatched. None are dispatched during a restore, because the state alone may need all available
+    /// memory. The entries wait on disk.
     pub(crate) const fn has_room(&self) -> bool {
         self.bytes_under_way < self.bytes_max && !self.is_restoring()
     }
@@ -164,19 +166,20 @@ impl ApplyQueue {
         self.restoring.is_some()
     }
 
-    /// Whether entry `next` may be handed over before it is durable here. When a snapshot is due, it waits for the disk.
+    /// Returns whether entry `next` may be dispatched before it is durable on this node. While a snapshot is due, entries wait for the
+    /// disk.
     pub(crate) fn may_run_ahead(&self) -> bool {
         self.bytes_ahead < self.ahead_bytes_max && !self.is_snapshot_due()
     }
 
-    /// Everything up to here is durable on this node.
+    /// Records that all entries up to `index` are durable on this node.
     pub(crate) fn durable_upto(&mut self, index: Index) {
         while self.ahead.front().is_some_and(|(handed, _)| *handed <= index) {
             self.bytes_ahead -= self.ahead.pop_front().map_or(0, |(_, bytes)| bytes);
         }
     }
 
-    /// Entry `next` is handed over. Everything up to `durable` is durable on this node.
+    /// Records the dispatch of entry `next`, which has `bytes` bytes. `durable` is this node's durable commit index.
     pub(crate) fn hand_over(&mut self, bytes: usize, durable: Index) {
         if self.next > durable {
             self.ahead.push_back((self.next, bytes));
@@ -192,7 +195,7 @@ impl ApplyQueue {
         self.next = self.next.next();
     }
 
-    /// The state machine has applied everything up to here.
+    /// Records that the state machine has applied all entries up to `index`.
     pub(crate) fn applied_upto(&mut self, index: Index) {
         while self.under_way.front().is_some_and(|(handed, _)| *handed <= index) {
             self.bytes_under_way -= self.under_way.pop_front().map_or(0, |(_, bytes)| bytes);
@@ -201,7 +204,7 @@ impl ApplyQueue {
         self.restoring = self.restoring.filter(|upto| *upto > index);
     }
 
-    /// A snapshot replaces everything up to `index`.
+    /// Skips the entries up to `index`, which a snapshot replaces.
     pub(crate) fn skip_to(&mut self, index: Index) {
         self.first_snapshot = FirstSnapshot::Unneeded;
         self.next = index.next();
@@ -221,34 +224,34 @@ impl ApplyQueue {
             && (self.wanted || says_policy || is_needed || self.compaction == Compaction::Wanted)
     }
 
-    /// Sets whether a request waits for a snapshot, whatever the policy says.
+    /// Sets whether a request waits for a snapshot. If so, a snapshot is due regardless of the options.
     pub(crate) const fn want_snapshot(&mut self, wanted: bool) {
         self.wanted = wanted;
     }
 
-    /// Whether snapshots are taken without a request.
+    /// Returns whether automatic snapshots are enabled.
     pub(crate) fn takes_snapshots(&self) -> bool {
         self.config.snapshot_every_bytes > 0
     }
 
-    /// Whether the log still begins with its first entry, though the state holds data that no entry does.
+    /// Returns whether the log still begins at entry 1 although the state may hold data that no entry contains.
     pub(crate) fn lacks_first_snapshot(&self) -> bool {
         self.first_snapshot != FirstSnapshot::Unneeded
     }
 
-    /// The state may hold data that is in no entry. The state machine can take a snapshot once it has got entry `after`.
+    /// Records that the state may hold data that no entry contains. A snapshot is possible once entry `after` is dispatched.
     pub(crate) fn guard_first_entry(&mut self, after: Index) {
         self.first_snapshot = FirstSnapshot::Deferred(after.max(Index(1)));
     }
 
-    /// A new member needs that state: a snapshot replaces entry 1, whatever the policy says.
+    /// Schedules the snapshot that replaces entry 1, because a new member needs the initial state.
     pub(crate) const fn replace_first_entry(&mut self) {
         if let FirstSnapshot::Deferred(after) = self.first_snapshot {
             self.first_snapshot = FirstSnapshot::DueAfter(after);
         }
     }
 
-    /// Whether a snapshot is due. It then counts as being taken.
+    /// Marks a snapshot as in progress if it is due. Returns whether it was due.
     pub(crate) fn snapshot_due(&mut self) -> bool {
         let due = self.is_snapshot_due();
         if due {
@@ -264,13 +267,13 @@ impl ApplyQueue {
         due
     }
 
-    /// A snapshot was taken, or failed.
+    /// Records that a snapshot has succeeded or failed.
     pub(crate) fn snapshot_ended(&mut self) {
         self.snapshotting = false;
     }
 
-    /// The first entry to keep behind a snapshot that covers the log up to `index`, when other members need the log from
-    /// `needed` on. No later snapshot covers less.
+    /// Returns the first index to retain behind a snapshot at `index`. Other members need the log from `needed` on. Later calls must not
+    /// pass a lower `index`.
     pub(crate) fn keep_from(&mut self, index: Index, needed: Index) -> Index {
         let tail = self.tail_from(index, needed);
         match std::mem::replace(&mut self.first_snapshot, FirstSnapshot::Unneeded) {
@@ -289,13 +292,13 @@ impl ApplyQueue {
             self.near.back_from(index, keep_bytes)
         };
         let at_most = self.far.back_from(index, keep_bytes_max);
-        // If snapshots go by entries alone, nothing else bounds what is remembered.
+        // If only the entry count triggers snapshots, nothing else bounds the sampled offsets.
         self.near.forget_before(usual);
         self.far.forget_before(at_most);
         if needed > index {
             return usual;
         }
-        // The entries sent to them last may be lost, and needed again.
+        // The entries that were last sent to lagging members may be lost, and needed again.
         let wanted = self.far.back_from(needed.prev(), keep_bytes);
         usual.min(wanted.max(at_most))
     }

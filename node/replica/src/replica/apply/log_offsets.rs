@@ -1,16 +1,16 @@
-//! [`LogOffsets`]: finds the entry that lies so many bytes back in the log, from a few points whose offset is remembered.
+//! [`LogOffsets`]: finds the entry at a given byte distance in the log, from sampled offsets.
 
 use std::collections::VecDeque;
 
 use consensus_api::Index;
 
-/// Points of the log, at least `apart_bytes` from each other.
+/// Sampled byte offsets of log entries, at least `apart_bytes` apart.
 #[derive(Debug)]
 pub(crate) struct LogOffsets {
     apart_bytes: u64,
-    /// No caller looks farther back than this.
+    /// Maximum lookback in bytes. Older samples are dropped.
     reach_bytes: u64,
-    /// No point is due before the log has so many bytes.
+    /// The log size in bytes at which the next sample is due.
     due_bytes: u64,
     pub(super) points: VecDeque<(Index, u64)>,
 }
@@ -20,7 +20,7 @@ impl LogOffsets {
         Self { apart_bytes, reach_bytes, due_bytes: 0, points: VecDeque::new() }
     }
 
-    /// The log now reaches to this entry, and has so many bytes up to there.
+    /// Records that the log has `bytes` bytes up to entry `index`.
     #[inline]
     pub(crate) fn pass(&mut self, index: Index, bytes: u64) {
         if bytes >= self.due_bytes && self.points.back().is_none_or(|(_, at)| bytes - at >= self.apart_bytes)
@@ -33,7 +33,7 @@ impl LogOffsets {
         }
     }
 
-    /// No caller looks for anything before this entry any more.
+    /// Drops the samples before `index`.
     pub(crate) fn forget_before(&mut self, index: Index) {
         self.due_bytes = 0;
         while self.points.front().is_some_and(|(at, _)| *at < index) {
@@ -46,7 +46,7 @@ impl LogOffsets {
         self.points.len()
     }
 
-    /// The first entry of the last `bytes` of log up to `index`.
+    /// Returns the first index of the last `bytes` bytes of log up to `index`.
     pub(crate) fn back_from(&self, index: Index, bytes: u64) -> Index {
         let upto = self.points.partition_point(|(at, _)| *at <= index);
         let Some((_, end)) = upto.checked_sub(1).map(|last| self.points[last]) else { return index.next() };

@@ -1,4 +1,4 @@
-//! [`Apply`]: what the state machine is given, and when a snapshot is due.
+//! [`Apply`]: dispatches committed entries to the state machine, schedules snapshots, and decides how much log is retained.
 
 pub(crate) mod apply_queue;
 pub(crate) mod log_offsets;
@@ -14,11 +14,11 @@ use self::retention::LogRetention;
 use self::snapshots::SnapshotWaiters;
 use crate::options::NodeConfig;
 
-/// How far the state machine is, and what snapshots of it there are.
+/// The replica's record of the state machine's progress and snapshots.
 #[derive(Debug)]
 pub(crate) struct Apply {
     pub(crate) queue: ApplyQueue,
-    /// The last entry in the newest snapshot.
+    /// The last index of the newest snapshot.
     pub(crate) snapshot: Index,
     pub(crate) waiters: SnapshotWaiters,
     pub(crate) retention: LogRetention,
@@ -30,7 +30,7 @@ impl Apply {
             queue: ApplyQueue::new(options, restored),
             snapshot: restored,
             waiters: SnapshotWaiters::default(),
-            // On a slow link a frame of entries may take as long as a piece of a snapshot.
+            // On a slow link, a frame of entries may take as long as a snapshot chunk.
             retention: LogRetention::new(options.election_timeout_min * 32),
         }
     }

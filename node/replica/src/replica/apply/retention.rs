@@ -1,34 +1,36 @@
-//! [`LogRetention`]: members that lag, and the log that is kept for them.
+//! [`LogRetention`]: retains log entries for lagging members.
 //!
-//! A member that is sent a snapshot will need all entries after it. On a slow link that is more than the log keeps behind the next
-//! snapshot, and often the next but one. Trimmed as usual, the log would lack entries again by the time the snapshot has arrived, and the
-//! member would be sent one snapshot after the other for ever. So more is kept, within
-//! [`keep_bytes_max`](crate::NodeConfig::keep_bytes_max), until no member needs it or the disk is full.
+//! A member that receives a snapshot then needs all entries after it. On a slow link, the sender takes 1 or 2 further snapshots during the
+//! transfer. With the usual compaction, the entries would be gone when the snapshot arrives, and the member would need snapshot after
+//! snapshot. So the log retains more, up to [`keep_bytes_max`](crate::NodeConfig::keep_bytes_max), until no member needs the entries or the
+//! disk is full.
 //!
-//! How far a member is shows in what it is sent: that works for every engine, with a leader or without.
+//! A member's progress is inferred from the entries that are sent to it. This works for every engine, with or without a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{Index, NodeId, Sent, SnapshotMark, Time};
 
-/// The index when no member needs anything.
+/// The needed index when no member needs any entry.
 pub(crate) const NOWHERE: Index = Index(u64::MAX);
 
-/// Members that lack entries, as far as this node sends them any.
+/// The lagging members that this node sends entries to.
 #[derive(Debug)]
 pub(crate) struct LogRetention {
+    /// Time without a send after which a member no longer counts as lagging.
     patience: Duration,
     behind: BTreeMap<NodeId, Behind>,
-    /// The snapshot behind which more log is kept than usual.
+    /// The snapshot behind which the log retains more than usual.
     pub(crate) kept_behind: Option<SnapshotMark>,
 }
 
+/// The progress of a lagging member.
 #[derive(Debug)]
 struct Behind {
-    /// The first entry that was not sent to it.
+    /// The first index that was not sent to the member.
     next: Index,
-    /// If nothing more is sent to it by then, it is forgotten.
+    /// The time at which this record expires, unless more entries are sent.
     until: Time,
 }
 
@@ -37,15 +39,15 @@ impl LogRetention {
         Self { patience, behind: BTreeMap::new(), kept_behind: None }
     }
 
-    /// This member will need everything from `next` on.
+    /// Records that `member` will need all entries from `next` on.
     pub(crate) fn expect(&mut self, now: Time, member: NodeId, next: Index) {
         self.behind.insert(member, Behind { next, until: now + self.patience });
     }
 
-    /// Entries were sent, from a log that ends at `end`.
+    /// Records that entries were sent. `end` is the last index of the log.
     pub(crate) fn sent(&mut self, now: Time, sent: &Sent, end: Index) {
         let Sent { to: member, first, last, bytes: _ } = *sent;
-        // Where a log may have holes, new entries are sent beside the missing ones, and say nothing about those.
+        // If the log may have holes, new entries are sent alongside the missing entries, and do not show the member's progress.
         let known = self.behind.get(&member).filter(|behind| behind.until > now);
         if known.is_some_and(|behind| first > behind.next) {
             return;
@@ -57,7 +59,7 @@ impl LogRetention {
         }
     }
 
-    /// The first entry that any lagging member needs.
+    /// Returns the lowest index that a lagging member needs.
     pub(crate) fn needed(&mut self, now: Time) -> Index {
         self.behind.retain(|_, behind| behind.until > now);
         self.behind.values().map(|behind| behind.next).min().unwrap_or(NOWHERE)

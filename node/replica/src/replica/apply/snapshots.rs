@@ -1,4 +1,4 @@
-//! Snapshots of this node's own state: by the policy, and on request.
+//! Requests for a snapshot of this node's state.
 
 use consensus_api::{Error, Index};
 
@@ -6,12 +6,12 @@ use crate::replica::apply::Apply;
 use crate::replica::context::Context;
 use crate::replica::outputs::Action;
 
-/// The most requests that may wait for a snapshot at a time.
+/// Maximum number of pending snapshot requests.
 const WAITING_MAX: usize = 64;
 
 const NOTHING_YET: &str = "this node has nothing yet to take a snapshot of: it has applied no entry, its cluster is not bootstrapped, or it waits to be added";
 
-/// The requests that wait for a snapshot, and the entry that it has to reach.
+/// The pending snapshot requests: each ticket, with the index that its snapshot must reach.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotWaiters(Vec<(u64, Index)>);
 
@@ -22,7 +22,7 @@ impl SnapshotWaiters {
 }
 
 impl Apply {
-    /// Takes a request for a snapshot of all that the state machine was given so far. A node that is no member has none.
+    /// Queues a request for a snapshot of all entries dispatched so far. Rejects the request if the node is not a member.
     pub(crate) fn take_snapshot(&mut self, ticket: u64, is_member: bool, cx: &mut Context) {
         let upto = self.queue.next().prev();
         let reason = if !is_member || upto == Index::ZERO {
@@ -35,7 +35,7 @@ impl Apply {
         cx.actions.push(Action::AnswerSnapshot(ticket, Err(Error::Refused { reason: reason.to_owned() })));
     }
 
-    /// Answers the requests whose snapshot is there. For the others one is taken, whatever the policy says.
+    /// Completes the requests that the newest snapshot covers, and schedules a snapshot for the other requests.
     #[inline]
     pub(crate) fn answer_snapshot_waiters(&mut self, cx: &mut Context) {
         if !self.waiters.0.is_empty() {
@@ -51,7 +51,7 @@ impl Apply {
         cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
     }
 
-    /// Ends all requests for a snapshot with this error.
+    /// Fails all pending snapshot requests with `error`.
     pub(crate) fn fail_snapshot_waiters(&mut self, error: &Error, cx: &mut Context) {
         let failed = self.waiters.0.drain(..);
         cx.actions.extend(failed.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Err(error.clone()))));

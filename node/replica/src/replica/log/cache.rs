@@ -1,10 +1,11 @@
-//! [`Cache`]: the recent part of the log, in memory. What it lacks is read from the storage.
+//! [`Cache`]: the recent log entries in memory. Other entries are read from the storage.
 
 use std::collections::VecDeque;
 
 use consensus_api::{Entry, Index};
 
-/// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never evicted: this is its only copy.
+/// Recent entries by index, within a budget in bytes. An entry that is not durable yet is never evicted, because the cache has its only
+/// copy.
 #[derive(Debug)]
 pub(crate) struct Cache {
     /// The entry at `base + i` is `slots[i]`; `None` is a hole.
@@ -32,7 +33,7 @@ impl Cache {
             self.base = entry.index;
         }
         if entry.index < self.base {
-            // A hole below is filled, or an evicted entry is put again: until it is durable, this is its only copy.
+            // This fills a hole below `base`, or rewrites an evicted entry. Until the entry is durable, the cache has its only copy.
             if self.base.since(entry.index) as usize > HOLE_MAX {
                 return;
             }
@@ -66,7 +67,7 @@ impl Cache {
         }
     }
 
-    /// Evicts the oldest entries beyond the budget, but none from `keep_from` on.
+    /// Evicts the oldest entries until the cache fits its budget. Keeps all entries from `keep_from` on.
     pub(crate) fn shrink(&mut self, keep_from: Index) {
         self.shrink_to(self.bytes_max, keep_from);
     }
@@ -113,7 +114,7 @@ impl Cache {
     }
 }
 
-/// A hole longer than this, in entries, is not bridged: the cache starts anew behind it.
+/// Maximum length of a hole, in entries. After a longer hole, the cache is cleared and restarts at the new entry.
 const HOLE_MAX: usize = 4096;
 
 #[cfg(test)]

@@ -1,19 +1,19 @@
-//! [`DiskSpaceMonitor`]: while the disk is full, a node proposes nothing new, and hands over leadership if the engine can.
+//! [`DiskSpaceMonitor`]: while the disk is full, a node makes no new proposals, and transfers leadership if the engine supports that.
 //!
-//! Entries accepted before are still written, and so are those of other leaders, until only the room is left that the log reserves for
-//! hard state and compactions. From then on messages with commands count as lost. The log is written in order, so a command without room
-//! would block the node's votes, and the compactions that make room again.
+//! The node still writes entries that it accepted earlier and entries from other leaders, until only the log's reserve for hard state and
+//! compactions is left. From then on it drops messages with commands. The log is written in order, so a command that does not fit would
+//! block votes, and the compactions that free space.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{DiskSpace, Entry, EntryKind, Time};
 
 use crate::replica::context::Context;
 
-/// Whether the log has room for more entries.
+/// Tracks whether the log has free space for more entries.
 #[derive(Debug)]
 pub(crate) struct DiskSpaceMonitor {
     room: DiskSpace,
-    /// When this node next offers leadership to another member.
+    /// The time of the next attempt to transfer leadership.
     offer_at: Time,
 }
 
@@ -26,7 +26,7 @@ impl DiskSpaceMonitor {
         self.room != DiskSpace::Ample
     }
 
-    /// Whether the log can take entries from another member.
+    /// Returns whether the log can accept these entries from another member.
     pub(crate) fn can_take(&self, entries: &[Entry]) -> bool {
         if mutated("node/full-log-takes-commands") {
             return true;
@@ -37,7 +37,7 @@ impl DiskSpaceMonitor {
 
     pub(crate) fn set_room(&mut self, room: DiskSpace, cx: &mut Context) {
         if self.room == room {
-            return; // nearly always
+            return; // the common case
         }
         if !self.is_full() {
             self.offer_at = Time::ZERO;
@@ -47,7 +47,7 @@ impl DiskSpaceMonitor {
         }
     }
 
-    /// Whether a leader offers leadership to other members now. It does from time to time while its disk is full.
+    /// Returns whether a leadership transfer is due now, and schedules the next attempt. A leader with a full disk tries periodically.
     pub(crate) fn offers_leadership(&mut self, cx: &Context) -> bool {
         let is_due = cx.now >= self.next_offer(cx);
         if is_due {
@@ -56,7 +56,7 @@ impl DiskSpaceMonitor {
         is_due
     }
 
-    /// When a leader next offers leadership, if the engine can transfer it.
+    /// Returns the time of the next attempt to transfer leadership, or [`Time::MAX`] if no attempt is needed or possible.
     pub(crate) fn next_offer(&self, cx: &Context) -> Time {
         if self.is_full() && cx.leads() && cx.can.leadership_transfer { self.offer_at } else { Time::MAX }
     }

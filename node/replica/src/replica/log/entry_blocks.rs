@@ -1,4 +1,5 @@
-//! [`EntryBlocks`]: entries on their way to peers. Encoded once for all, read from disk for those that lag; a single one is not copied.
+//! [`EntryBlocks`]: encodes entries for replication. A block is encoded once for all peers, and a single entry is not copied. Entries for
+//! lagging peers are read from disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,18 +11,20 @@ use crate::message::attachment::Attachment;
 use crate::replica::log::cache::Cache;
 use crate::replica::outputs::{Load, LoadPurpose};
 
+/// The encoded entries and the disk reads for replication to peers.
 #[derive(Debug, Default)]
 pub(crate) struct EntryBlocks {
-    /// The last block packed: the next peer most likely wants the same.
+    /// The last encoded block, with the range that was requested. The next peer usually needs the same range.
     block: Option<(EntryRange, Block)>,
-    /// Entries read from disk for a peer that lags, until the engine sends them.
+    /// Entries that were read from disk for a lagging peer, until the engine sends them.
     loaded: BTreeMap<NodeId, Vec<Entry>>,
     loading: BTreeSet<NodeId>,
-    /// Counts truncations: entries read before the last one are void.
+    /// Number of log truncations. Entries that were read before the last truncation are discarded.
     epoch: u64,
     scratch: BytesMut,
 }
 
+/// Consecutive entries, encoded for 1 frame.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
     pub(crate) first: Index,
@@ -30,12 +33,13 @@ pub(crate) struct Block {
 }
 
 impl EntryBlocks {
-    /// Whether nothing is being read for a peer.
+    /// Returns whether no disk read is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.loading.is_empty()
     }
 
-    /// The start of this range as a block. `Err` says what to read if it is only on disk; `Err(None)` if that is being read already.
+    /// Returns a block with a prefix of `range`. If the entries are only on disk, returns `Err` with the read to start, or `Err(None)` if
+    /// that read is in flight.
     pub(crate) fn fill(
         &mut self,
         to: NodeId,
@@ -63,12 +67,12 @@ impl EntryBlocks {
         }))
     }
 
-    /// No peer is expected to ask for the last block again.
+    /// Frees the cached block and the scratch buffer.
     pub(crate) fn free_buffers(&mut self) {
         (self.block, self.scratch) = (None, BytesMut::new());
     }
 
-    /// The driver has read entries for a peer.
+    /// Stores the entries that the driver has read for the peer `to`.
     pub(crate) fn loaded(&mut self, to: NodeId, epoch: u64, entries: Vec<Entry>) {
         self.loading.remove(&to);
         if epoch == self.epoch && !entries.is_empty() {
@@ -76,7 +80,7 @@ impl EntryBlocks {
         }
     }
 
-    /// An entry was put: a block packed with an older one at that index is void.
+    /// Discards the cached block if the write of entry `index` may have made it stale.
     pub(crate) fn put(&mut self, index: Index) {
         let mut overwritten = self.block.as_ref().is_some_and(|(_, block)| index <= block.last);
         overwritten &= !mutated("node/stale-block-shipped");
@@ -85,7 +89,7 @@ impl EntryBlocks {
         }
     }
 
-    /// Entries were removed from the end of the log.
+    /// Discards the cached block and all loaded entries after a truncation.
     pub(crate) fn truncated(&mut self) {
         self.epoch += 1;
         if !mutated("node/stale-block-shipped") {
@@ -99,7 +103,7 @@ impl EntryBlocks {
     }
 }
 
-/// Packs consecutive entries, as many as fit and at least one.
+/// Encodes as many consecutive entries as fit into `range.bytes_max`, and at least 1.
 fn pack<'a>(
     out: &mut BytesMut,
     mut entries: impl Iterator<Item = &'a Entry> + Clone,

@@ -1,4 +1,4 @@
-//! [`LogState`]: what of the log is on disk, in memory, and being written.
+//! [`LogState`]: the replica's view of its log: cached entries, pending writes and free space.
 
 pub(crate) mod cache;
 pub(crate) mod disk_space;
@@ -15,16 +15,17 @@ use self::write_pipeline::WritePipeline;
 use crate::options::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
 
+/// The replica's view of its log. `M` is the engine's message type.
 #[derive(Debug)]
 pub(crate) struct LogState<M> {
     pub(crate) commit: Index,
-    /// The log is compacted up to here.
+    /// The last compacted index.
     pub(crate) compacted: Index,
     pub(crate) cache: Cache,
     pub(crate) writes: WritePipeline<M>,
     pub(crate) blocks: EntryBlocks,
     pub(crate) disk_space: DiskSpaceMonitor,
-    /// If a write is under way, the disk has reported nothing since then.
+    /// The time since which the disk has reported no progress. Meaningful only while a write is in flight.
     pub(crate) disk_silent_since: Time,
 }
 
@@ -41,7 +42,7 @@ impl<M> LogState<M> {
         }
     }
 
-    /// Queues what the engine has written to its log. The origin is added to the hard state.
+    /// Queues the engine's log writes and updates the cache. Adds the origin to each hard state.
     pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>, origin: &mut StoredOrigin) {
         let Some((seq, batch)) = effects.take_batch() else { return };
         let mut has_hard_state = false;
@@ -70,7 +71,7 @@ impl<M> LogState<M> {
         self.writes.queue(seq, if has_hard_state { origin.add_to(batch) } else { batch });
     }
 
-    /// The last entry that is committed and on this node's disk.
+    /// Returns the highest index that is both committed and durable on this node.
     pub(crate) fn durable_commit(&self) -> Index {
         if mutated("node/applied-before-durable") {
             return self.commit;
@@ -85,7 +86,7 @@ impl<M> LogState<M> {
         self.blocks.free_buffers();
     }
 
-    /// Frees memory: of the recent entries that are durable only as many stay as the budget allows, and none while a snapshot is restored.
+    /// Evicts durable entries that exceed the cache's budget. During a snapshot restore, evicts all durable entries.
     pub(crate) fn shrink_cache(&mut self, is_restoring: bool) {
         let undurable = self.writes.first_undurable();
         if is_restoring {

@@ -1,34 +1,37 @@
-//! [`WritePipeline`]: writes that are queued or under way, and the messages that wait for them.
+//! [`WritePipeline`]: log writes that are queued or in flight, and the messages that wait for them.
 //!
-//! The log gets the next write while it still syncs the one before, so it never waits for this node between two syncs. All writes that it
-//! has by then share the next sync: that is the group commit. Behind a few writes, further ones are merged here until the log catches up.
+//! The log receives the next write while it still syncs the previous write, so it is never idle between syncs. All writes that it has
+//! received by then share the next sync (group commit). Once a few writes are in flight, further writes are merged here until the log
+//! catches up.
 
 use std::collections::VecDeque;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Batch, Index, Outgoing, WriteSeq};
 
-/// The most writes that the log has and has not reported durable.
+/// Maximum number of writes in flight.
 const UNDER_WAY_MAX: usize = 8;
-/// With that many bytes of entries under way the log gets no further write, because it may hold them a second time.
+/// Bytes of entries in flight at which no further write is submitted, because the log may hold a second copy of them.
 const UNDER_WAY_BYTES: usize = 1 << 20;
-/// With that many bytes of entries queued, or that many messages held, the log is behind.
+/// Bytes of queued entries at which the log counts as behind.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
+/// Number of held messages at which the log counts as behind.
 const HELD_MAX: usize = 1 << 14;
 
-/// The writes of one node that its log has not reported durable, and the messages that must not be sent before.
+/// The log writes of a node that are not durable yet, and the messages that are held until they are.
 #[derive(Debug)]
 pub struct WritePipeline<M> {
     queued: Batch,
     queued_seq: WriteSeq,
     /// The bytes of the queued entries.
     queued_bytes: usize,
-    /// What the log has and has not reported durable, oldest first.
+    /// Sequence number and entry bytes of each write in flight, oldest first.
     under_way: VecDeque<(WriteSeq, usize)>,
-    /// The bytes of their entries.
+    /// Total bytes of the entries in flight.
     under_way_bytes: usize,
     durable: WriteSeq,
-    /// Monotonic queue of (write, lowest index it puts). Writes that a later one undercuts are dropped, so the front is the lowest.
+    /// Monotonic queue of (write, lowest index in the write). A write is dropped when a later write has a lower or equal index, so the
+    /// front has the lowest index.
     undurable: VecDeque<(WriteSeq, Index)>,
     held: VecDeque<(WriteSeq, Outgoing<M>)>,
 }
@@ -49,7 +52,7 @@ impl<M> Default for WritePipeline<M> {
 }
 
 impl<M> WritePipeline<M> {
-    /// The engine put an entry in write `seq`.
+    /// Records that write `seq` contains entry `index`.
     pub fn put(&mut self, seq: WriteSeq, index: Index) {
         while self.undurable.back().is_some_and(|(_, lowest)| *lowest >= index) {
             self.undurable.pop_back();
@@ -57,7 +60,7 @@ impl<M> WritePipeline<M> {
         self.undurable.push_back((seq, index));
     }
 
-    /// Queues a batch behind all others.
+    /// Appends a batch to the queued write.
     pub fn queue(&mut self, seq: WriteSeq, batch: Batch) {
         assert!(seq > self.queued_seq, "writes are numbered upwards");
         self.queued_bytes += batch.entry_bytes();
@@ -65,7 +68,7 @@ impl<M> WritePipeline<M> {
         self.queued_seq = seq;
     }
 
-    /// The next batch to write, unless the log has enough under way.
+    /// Takes the next batch to submit. Returns `None` if nothing is queued or too much is in flight.
     pub fn next_write(&mut self) -> Option<(WriteSeq, Batch)> {
         let has_enough = self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes >= UNDER_WAY_BYTES;
         if self.queued.is_empty() || has_enough {
@@ -78,7 +81,7 @@ impl<M> WritePipeline<M> {
             self.under_way.push_back((self.queued_seq, bytes));
             self.under_way_bytes += bytes;
         } else if is_idle {
-            // A storage may defer hints, and reports them only with the next write, so nothing waits for them.
+            // A storage may defer hints, and report them only with the next write. So no message may wait for a hint.
             self.durable = self.queued_seq;
         } else {
             return None;
@@ -86,7 +89,7 @@ impl<M> WritePipeline<M> {
         Some((self.queued_seq, std::mem::take(&mut self.queued)))
     }
 
-    /// All writes up to that number are durable.
+    /// Records that all writes up to `seq` are durable.
     pub fn durable(&mut self, seq: WriteSeq) {
         assert!(seq <= self.queued_seq, "the storage reports durable only what it was given");
         self.durable = self.durable.max(seq);
@@ -99,37 +102,37 @@ impl<M> WritePipeline<M> {
         }
     }
 
-    /// The number of the newest write.
+    /// Returns the sequence number of the newest write.
     pub const fn last_queued(&self) -> WriteSeq {
         self.queued_seq
     }
 
-    /// Whether all writes up to that number are durable.
+    /// Returns whether all writes up to `seq` are durable.
     pub fn is_durable(&self, seq: WriteSeq) -> bool {
         seq <= self.durable
     }
 
-    /// Whether a write is under way that the log has yet to report durable.
+    /// Returns whether a write is in flight.
     pub fn is_writing(&self) -> bool {
         !self.under_way.is_empty()
     }
 
-    /// Whether nothing is queued or under way.
+    /// Returns whether no write is queued or in flight.
     pub fn is_idle(&self) -> bool {
         self.under_way.is_empty() && self.queued.is_empty()
     }
 
-    /// Whether so much waits for the log that the node should take in nothing more until it has caught up.
+    /// Returns whether the backlog is so large that the node should accept no input until the log catches up.
     pub fn is_behind(&self) -> bool {
         self.queued_bytes >= QUEUED_BYTES_MAX || self.held.len() >= HELD_MAX
     }
 
-    /// Every entry below this index is durable.
+    /// Returns the lowest index that is not durable, or `u64::MAX` if all entries are durable.
     pub fn first_undurable(&self) -> Index {
         self.undurable.front().map_or(Index(u64::MAX), |(_, lowest)| *lowest)
     }
 
-    /// Holds a message back until that write is durable.
+    /// Holds `message` until write `seq` is durable.
     pub fn hold(&mut self, seq: WriteSeq, message: Outgoing<M>) {
         self.held.push_back((seq, message));
     }
@@ -139,12 +142,12 @@ impl<M> WritePipeline<M> {
         self.held = VecDeque::new();
     }
 
-    /// Whether a held message may be released.
+    /// Returns whether the write of the first held message is durable.
     pub(crate) fn may_release(&self) -> bool {
         self.held.front().is_some_and(|(seq, _)| *seq <= self.durable)
     }
 
-    /// The next held message, if its write is durable by now.
+    /// Takes the first held message, if its write is durable.
     pub fn release(&mut self) -> Option<Outgoing<M>> {
         if !self.may_release() {
             return None;

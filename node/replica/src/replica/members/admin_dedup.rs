@@ -1,6 +1,6 @@
-//! [`AdminDedup`]: the admin requests that other nodes handed to this one, so that each is taken once and its outcome can be asked for.
+//! [`AdminDedup`]: deduplicates the admin requests that other nodes forward to this node, and caches their outcomes.
 //!
-//! A frame may come twice, late, or never. So a node repeats its admin request, unchanged, until it gets the outcome. This node remembers
+//! A frame may be duplicated, delayed or lost. So a node resends its admin request, unchanged, until it gets the outcome. The leader caches
 //! the outcome and sends it again (*Patterns of Distributed Systems*, "Idempotent Receiver").
 
 use std::collections::BTreeMap;
@@ -10,38 +10,38 @@ use consensus_api::{Membership, ProposalId};
 use crate::message::admin_request::{AdminOutcome, FORCED};
 use crate::replica::per_incarnation::PerIncarnation;
 
-/// Admin requests remembered for each incarnation of a node: twice as many as may wait there at a time.
+/// Number of admin requests cached per incarnation of a node. It is twice the number that may be pending on that node.
 const REMEMBERED_MAX: usize = 128;
 
-/// Admin requests by the node that handed them over, and its incarnation.
+/// The recent admin requests, by the node and the incarnation that forwarded them.
 #[derive(Debug, Default)]
 pub(crate) struct AdminDedup(PerIncarnation<RecentRequests>);
 
-/// The admin requests of one incarnation of a node.
+/// The recent admin requests of one incarnation of a node.
 #[derive(Debug, Default)]
 struct RecentRequests {
-    /// The outcome of each; `None` while it is under way.
+    /// The outcome of each request by sequence number. `None` while the request is in progress.
     ends: BTreeMap<u64, Option<AdminOutcome>>,
-    /// Up to this sequence, a request that is not among `ends` may or may not have been taken.
+    /// The highest evicted sequence number. A request up to it that is not in `outcomes` may or may not have been accepted.
     forgotten: u64,
 }
 
-/// What is known of an admin request that is handed over.
+/// The state of a forwarded admin request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum RequestState {
-    /// It was never taken.
+    /// The request was never accepted.
     New,
-    /// It was taken, and is under way.
+    /// The request was accepted, and is in progress.
     UnderWay,
-    /// It has this outcome.
+    /// The request has ended with this outcome.
     Ended(AdminOutcome),
 }
 
 impl AdminDedup {
-    /// Takes an admin request, unless it was taken before. Returns what was known of it until now.
+    /// Registers a request, unless it is known. Returns its previous state.
     pub(crate) fn take(&mut self, request: ProposalId, members: &Membership) -> RequestState {
         let remembered = self.0.of(request.node, request.incarnation, members);
-        let sequence = request.sequence & !FORCED; // forced or not, they are counted together
+        let sequence = request.sequence & !FORCED; // forced and unforced requests share one counter
         match remembered.ends.get(&sequence) {
             Some(None) => RequestState::UnderWay,
             Some(Some(end)) => RequestState::Ended(end.clone()),
@@ -53,7 +53,7 @@ impl AdminDedup {
         }
     }
 
-    /// An admin request has its outcome.
+    /// Records the outcome of a request.
     pub(crate) fn ended(&mut self, request: ProposalId, end: AdminOutcome, members: &Membership) {
         let remembered = self.0.of(request.node, request.incarnation, members);
         remembered.insert(request.sequence & !FORCED, Some(end));
@@ -64,7 +64,7 @@ impl RecentRequests {
     fn insert(&mut self, sequence: u64, end: Option<AdminOutcome>) {
         self.ends.insert(sequence, end);
         if self.ends.len() > REMEMBERED_MAX {
-            // The oldest that has ended: for one under way the outcome is still to come.
+            // Prefer to evict a request that has ended, because the outcome of any other request is still to be sent.
             let ended = self.ends.iter().find(|(_, end)| end.is_some()).map(|(sequence, _)| *sequence);
             let oldest = ended.or_else(|| self.ends.keys().next().copied()).unwrap_or_default();
             self.ends.remove(&oldest);
@@ -113,7 +113,7 @@ mod tests {
             assert_eq!(take(&mut dedup, forgotten), RequestState::Ended(AdminOutcome::Unknown));
         }
         assert_eq!(take(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
-        // Even if all are under way, what is remembered is bounded.
+        // The cache is bounded even if all requests are in progress.
         let mut busy = AdminDedup::default();
         (1..=1000).for_each(|sequence| drop(take(&mut busy, sequence)));
         assert_eq!(busy.0.values().map(|remembered| remembered.ends.len()).sum::<usize>(), REMEMBERED_MAX);

@@ -1,10 +1,10 @@
-//! [`AdminRequests`]: operators' admin requests, on their way to the leader and back.
+//! [`AdminRequests`]: forwards this node's admin requests to the leader, and tracks them until their outcome arrives.
 //!
-//! An admin request has an id, as a proposal has, from a range of its own. The engine puts that id into the entries it writes for the
-//! request, so a later leader that finishes the change knows whose it was.
+//! An admin request has a `ProposalId` from a reserved range. The engine puts that ID into the entries that it writes for the request. So a
+//! later leader that completes the change knows which node to respond to.
 //!
-//! A change may take as long as a new member needs to catch up, so a silent leader is no reason to give up. The node repeats the request
-//! from time to time under the same id, and the leader takes it once.
+//! A change may take as long as a new member needs to catch up, so a missing response is not a failure. The node periodically resends the
+//! request under the same ID, and the leader deduplicates it.
 
 pub(crate) mod leader_side;
 pub(crate) mod quorum_check;
@@ -26,44 +26,46 @@ use crate::replica::outputs::Action;
 use crate::replica::pause::Pause;
 use crate::replica::requests::proposals::{NODE_STOPPED, TIMED_OUT};
 
-/// At most so many admin requests of one node wait.
+/// Maximum number of pending admin requests on a node.
 const WAITING_MAX: usize = 64;
 
-/// This node's admin requests that wait for their outcome.
+/// The admin requests of this node that wait for their outcome, and the leader's state for the requests of all nodes.
 #[derive(Debug)]
 pub(crate) struct AdminRequests {
     sequence: u64,
     waiting: BTreeMap<u64, PendingRequest>,
-    /// What other nodes handed to this one.
+    /// The requests that other nodes have forwarded to this node.
     dedup: AdminDedup,
-    /// The requests that this leader has taken and not begun yet.
+    /// The requests that this leader has accepted but not yet passed to the engine.
     pub(crate) checks: QuorumChecks,
-    /// Backoff after a refusal that is temporary.
+    /// Backoff after a temporary rejection.
     pause: Pause,
-    /// Set while this node has no leader: if it still has none by then, the requests that were handed over end with an unknown outcome.
+    /// While this node has no leader: the time at which forwarded requests fail with an unknown outcome. Otherwise [`Time::MAX`].
     led_by: Time,
-    /// This leader hands over leadership before it stops.
+    /// Whether this leader is transferring leadership before it stops.
     pub(crate) handing_over: bool,
-    /// If another member leads by then, this node has asked it to.
+    /// The end of the last leadership transfer's timeout. A new leader before this time is attributed to the transfer.
     pub(crate) handing_over_until: Time,
 }
 
+/// An admin request of this node that has no outcome yet.
 #[derive(Debug)]
 struct PendingRequest {
     ticket: u64,
     request: AdminRequest,
-    /// The change takes place even if too few voters answer.
+    /// Whether the quorum check is skipped.
     is_forced: bool,
-    /// The generation it was handed to. Only that leader can report the outcome.
+    /// The generation whose leader the request was forwarded to. Only that leader can report the outcome.
     handed: Option<Generation>,
-    /// Another node leads by now. It may finish the change if that is in its log; otherwise no answer comes.
+    /// Whether the leader has changed since. The new leader completes the change if it is in its log. Otherwise no response arrives.
     orphaned: bool,
-    /// When to repeat it, in case it or the answer was lost.
+    /// The time at which to resend the request, in case the request or the response was lost.
     repeat_at: Time,
-    /// Timeouts: for a leader to be found, and for the outcome.
+    /// The deadline for finding a leader.
     lead_by: Time,
+    /// The deadline for the outcome.
     end_by: Time,
-    /// `end_by` is never set beyond this.
+    /// The upper limit of `outcome_deadline`.
     patience_ends: Time,
 }
 
@@ -81,12 +83,12 @@ impl AdminRequests {
         }
     }
 
-    /// Whether an admin request of this node is in progress, or this leader is checking the quorum for a request.
+    /// Returns whether an admin request of this node is in progress, or this leader is checking the quorum for a request.
     pub(crate) fn is_busy(&self) -> bool {
         self.handing_over || !self.waiting.is_empty() || !self.checks.is_empty()
     }
 
-    /// Whether this very admin request is under way.
+    /// Returns whether an equal request is pending.
     pub(crate) fn waits_for(&self, request: &AdminRequest) -> bool {
         self.waiting.values().any(|waiting| waiting.request == *request)
     }
@@ -108,7 +110,7 @@ impl AdminRequests {
         ends.fold(self.checks.next_deadline(), Time::min)
     }
 
-    /// The admin request certainly did not take effect: it is retried after a backoff, under a new id.
+    /// Schedules a retry under a new ID, after a backoff. Call it only for a request that certainly did not take effect.
     fn again(&mut self, sequence: u64, not_before: Time) {
         if let Some(waiting) = self.waiting.remove(&sequence) {
             let sequence = self.next_sequence(waiting.is_forced);
@@ -119,7 +121,7 @@ impl AdminRequests {
 }
 
 impl AdminRequests {
-    /// Takes an admin request, unless the engine cannot do it or too many wait. `ticket` comes back with its outcome.
+    /// Accepts an admin request, unless the engine does not support it or too many are pending. `ticket` is returned with the outcome.
     pub(crate) fn take(
         &mut self,
         (request, is_forced): (AdminRequest, bool),
@@ -141,7 +143,7 @@ impl AdminRequests {
         }
     }
 
-    /// Whether one more may wait.
+    /// Returns whether another request may be queued.
     pub(crate) fn has_room(&self) -> bool {
         self.waiting.len() < WAITING_MAX
     }
@@ -167,8 +169,8 @@ impl AdminRequests {
         self.waiting.insert(sequence, waiting);
     }
 
-    /// Ends the requests whose timeout is over, and repeats those without an answer. `removed` is the entry that removed this node, if one
-    /// did. Returns the requests that are yet to be handed to the leader.
+    /// Fails the requests that have timed out, and resends those without a response. `removed` is the index of the entry that removed this
+    /// node, if any. Returns the sequence numbers of the requests that still have to be forwarded to the leader.
     pub(crate) fn run(
         &mut self,
         in_force: &Membership,
@@ -176,7 +178,7 @@ impl AdminRequests {
         cx: &mut Context,
     ) -> Vec<u64> {
         if self.waiting.is_empty() {
-            return Vec::new(); // nearly always
+            return Vec::new(); // the common case
         }
         self.orphan(in_force, cx);
         self.end_late(removed, cx);
@@ -208,7 +210,7 @@ impl AdminRequests {
         });
     }
 
-    /// Repeats the requests that the current leader was handed and has not answered: they, or the answers, may be lost.
+    /// Resends the requests that the current leader has not responded to. The request or the response may have been lost.
     fn repeat(&mut self, cx: &mut Context) {
         let EngineStatus { generation, leader, .. } = cx.standing;
         let leader = leader.filter(|leader| *leader != cx.identity.node);
@@ -222,11 +224,12 @@ impl AdminRequests {
         }
     }
 
-    /// A former leader reports nothing more about the requests it was handed. Its successor does so for those that reached the log, which
-    /// shows as a change under way. Without one, or once it is over, a request waits only a little longer.
+    /// Shortens the deadlines of requests whose leader was deposed. A deposed leader reports no outcome. The new leader reports it only if
+    /// the change reached the log, which shows as a joint membership. Once the membership is not joint, a request waits for 1 more request
+    /// timeout.
     fn orphan(&mut self, in_force: &Membership, cx: &Context) {
         let standing = cx.standing;
-        // A candidate may know the last leader, but does not hear from it.
+        // A candidate may know the last leader, but has no contact with it.
         let hears_leader = standing.leader.is_some() && standing.role != Role::Candidate;
         let give_up_at = cx.now + cx.options.request_deadline;
         self.led_by = if hears_leader { Time::MAX } else { self.led_by.min(give_up_at) };
@@ -244,7 +247,7 @@ impl AdminRequests {
         }
     }
 
-    /// Hands a request to the leader. If that is this node, returns the request.
+    /// Forwards a request to the leader. If this node is the leader, returns the request instead.
     pub(crate) fn hand_to_leader(&mut self, sequence: u64, cx: &mut Context) -> Option<AdminRequest> {
         let (leader, waiting) = (cx.standing.leader?, self.waiting.get_mut(&sequence)?);
         waiting.handed = Some(cx.standing.generation);
@@ -256,7 +259,7 @@ impl AdminRequests {
         None
     }
 
-    /// A request of this incarnation has its outcome, or has to be handed over again.
+    /// Completes a request of this incarnation with `outcome`, or schedules its retry.
     fn ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         let result = match outcome {
             AdminOutcome::Done => Ok(()),
@@ -268,7 +271,7 @@ impl AdminRequests {
         cx.actions.extend(waiting.map(|waiting| Action::AnswerAdmin(waiting.ticket, result)));
     }
 
-    /// Ends every admin request, because the node stops.
+    /// Fails all admin requests, because the node is stopping.
     pub(crate) fn fail(&mut self, error: &Error, cx: &mut Context) {
         self.checks.take_all();
         for waiting in std::mem::take(&mut self.waiting).into_values() {
@@ -278,7 +281,7 @@ impl AdminRequests {
 }
 
 impl PendingRequest {
-    /// Why it ends without an answer: for this reason its outcome is unknown if the leader has it, and otherwise it had none.
+    /// Returns the error for a request without an outcome: `OutcomeUnknown` with `reason` if it was forwarded, and `otherwise` if not.
     fn error(&self, reason: &'static str, otherwise: &Error) -> Error {
         if self.handed.is_some() { Error::OutcomeUnknown { reason } } else { otherwise.clone() }
     }
@@ -291,7 +294,7 @@ impl PendingRequest {
 }
 
 impl<O> Members<O> {
-    /// A request of this incarnation has its outcome, or has to be handed over again.
+    /// Routes the outcome of a request of this incarnation to the leadership transfer, the address records or the pending request.
     pub(crate) fn admin_request_ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         match sequence {
             ADMIN => self.admin.handing_over = false,
@@ -301,6 +304,7 @@ impl<O> Members<O> {
     }
 }
 
+/// Returns the name of the operation that `request` needs, if the engine does not support it.
 fn unsupported(request: &AdminRequest, can: Capabilities) -> Option<&'static str> {
     match request {
         AdminRequest::Transfer { .. } => (!can.leadership_transfer).then_some("a transfer of leadership"),
@@ -316,7 +320,7 @@ mod tests {
     use super::*;
     use crate::replica::context::tests::context;
 
-    /// This node has handed a request to the leader.
+    /// Returns a node that has forwarded 1 request to the leader, with the request's sequence number.
     fn handed() -> (AdminRequests, u64, Context) {
         let (mut requests, mut cx) = (AdminRequests::new(), context(2));
         requests.queue((AdminRequest::Promote { node: NodeId(3) }, false), 7, &cx);

@@ -1,15 +1,18 @@
-//! [`Bootstrap`]: the initial members of a cluster learn each other's disks before anything is decided.
+//! [`Bootstrap`]: the initial members of a cluster exchange their store IDs before anything is committed.
 //!
-//! A member is a number and a disk. A node that comes back with another disk has forgotten its votes and acknowledgements: it must not be
-//! trusted. So the first membership records each initial member's disk. Until a disk knows all, it cannot vote: its engine gets no events.
+//! A member is identified by its node ID and its store. A node that restarts with another store has lost its votes and acknowledgements, so
+//! it must not count. Therefore the first membership records the store of each initial member. Until a node knows all of them, it cannot
+//! vote, and its engine gets no events.
 //!
-//! **The law.** A new disk can vote only when *every* other initial member has answered *this disk*, and none knows its number by another.
+//! **Invariant:** a new store can vote only after *every* other initial member has responded to *this store*, and none of them has recorded
+//! another store for the same node ID.
 //!
-//! Why that is enough: let a quorum acknowledge an entry, and let A, one of that quorum, lose its disk. Any other of it, B, can vote and
-//! knows A by that disk. The new disk of A cannot vote without an answer of B, given after it was created; and B names the lost disk.
+//! This is sufficient. Suppose that a quorum acknowledges an entry, and its member A loses its store. Any other member B of that quorum can
+//! vote, so B has recorded A's old store. A's new store cannot vote without a response from B, sent after that store was created. B's
+//! response names the lost store.
 //!
-//! Why less is not: a majority that bootstraps without the third member looks the same as a lost disk and a member that was away all the
-//! time.
+//! A majority is not sufficient. A majority that bootstraps without the third member is indistinguishable from a node with a lost store
+//! plus a member that was offline all along.
 
 pub(crate) mod beginning;
 
@@ -31,43 +34,45 @@ use crate::replica::context::Context;
 use crate::replica::members::handshake::other_cluster;
 use crate::replica::members::{Members, names};
 
-/// An initial member that does not know all the others yet.
+/// The state of an initial member that does not know the stores of all other initial members yet.
 #[derive(Debug)]
 pub(crate) struct Bootstrap<O> {
     setup: Setup<O>,
-    /// The log, with the initial membership.
+    /// The log summary, with the initial membership.
     outline: LogSummary,
-    /// The state that this node begins with.
+    /// The digest of this node's initial state.
     pub(crate) state: InitialState,
-    /// The other initial members that have answered this disk.
+    /// The other initial members that have responded to this store.
     met: BTreeMap<NodeId, Met>,
-    /// The checksums that members of version 0.1.1 have reported of their states.
+    /// The checksums of the initial states of members that run version 0.1.1.
     pub(crate) checksums: BTreeMap<NodeId, GivenState>,
-    /// All other initial members have answered with a hello and with the same state.
+    /// Whether all other initial members have responded with a hello and with the same state.
     pub(crate) is_ready: bool,
-    /// Set while the snapshot of the initial state is written.
+    /// Set while the snapshot of the initial state is being written.
     pub(crate) saving: Option<Beginning>,
-    /// A member that reports the cluster as bootstrapped already.
+    /// A member that reports the cluster as already bootstrapped.
     bootstrapped_by: Option<NodeId>,
-    /// A node with other initial members: this node is not among them, or that one is not among this node's.
+    /// A node whose list of initial members differs: its list lacks this node, or this node's list lacks that node.
     differs: Option<NodeId>,
+    /// The time of the next round of queries.
     ask_at: Time,
     every: Duration,
-    /// When to report to the operator which members are missing, and the last report.
+    /// The time of the next warning about missing members.
     complain_at: Time,
+    /// The text of the last warning.
     complained: String,
 }
 
-/// The answer of an initial member.
+/// The response of an initial member.
 #[derive(Debug)]
 struct Met {
     store: StoreId,
-    /// `None` from a version before 0.1.2.
+    /// The member's hello. `None` for a version before 0.1.2.
     hello: Option<Hello>,
 }
 
 impl<O: Clone> Bootstrap<O> {
-    /// `Some` if the other initial members have to answer this disk first: it is empty, and does not know all their disks.
+    /// Returns `Some` if the node has to bootstrap: its log is empty, and it is an initial member that does not know all initial stores.
     pub(crate) fn of(
         identity: &Identity,
         setup: &Setup<O>,
@@ -112,8 +117,8 @@ impl<O: Clone> Bootstrap<O> {
         &self.outline
     }
 
-    /// What the engine begins with, now that this disk can vote among these members, and the writes that record it. The log begins behind
-    /// the snapshot at `index`.
+    /// Returns the engine's setup and log summary for the membership `members`, and the writes that record the bootstrap. The log begins
+    /// after the snapshot at `index`.
     pub(crate) fn into_setup(
         self,
         members: &Membership,
@@ -133,18 +138,19 @@ impl<O: Clone> Bootstrap<O> {
         self.outline.snapshot.as_ref().map(|mark| mark.membership.clone()).unwrap_or_default()
     }
 
+    /// Returns the other initial members that have not responded.
     pub(crate) fn missing(&self) -> Vec<NodeId> {
         let me = self.setup.node;
         let unmet = |member: &NodeId| *member != me && !self.met.contains_key(member);
         self.initial().voters().iter().copied().filter(unmet).collect()
     }
 
-    /// The members that have not answered or, once all have, those that are not ready.
+    /// Returns the members that have not responded or, once all have responded, the members that are not ready.
     fn waits_for(&self) -> Vec<NodeId> {
         if self.is_ready { self.unready().collect() } else { self.missing() }
     }
 
-    /// Why this disk cannot vote yet, and the remedy. `odd` were given another state.
+    /// Returns the warning that explains why this node cannot vote yet, with the remedy. `mismatched` have a different initial state.
     fn complaint(&self, odd: &[NodeId]) -> String {
         let given = names(self.initial().voters());
         if let others @ [_, ..] = odd {
@@ -188,17 +194,17 @@ impl<O: Clone> Bootstrap<O> {
         if self.saving.is_some() { Time::MAX } else { self.ask_at.min(self.complain_at) }
     }
 
-    /// A node has answered this disk. Only initial members count, not those added later.
+    /// Records a response to this store. Only initial members count, not members that were added later.
     fn meets(&mut self, member: NodeId, store: StoreId, hello: Option<Hello>) {
         if self.initial().is_voter(member) {
-            self.differs = self.differs.filter(|other| *other != member); // it was restarted
-            // An answer from before the member's upgrade may arrive late.
+            self.differs = self.differs.filter(|other| *other != member); // the node was restarted
+            // A response from before the member's upgrade may arrive late.
             let earlier = self.met.get(&member).filter(|met| met.store == store).and_then(|met| met.hello);
             self.met.insert(member, Met { store, hello: hello.or(earlier) });
         }
     }
 
-    /// The initial members with their disks, once all are known.
+    /// Returns the initial membership with all store IDs, once they are known.
     fn complete(&self, own: StoreId) -> Option<Membership> {
         let mut knows_all = self.missing().is_empty();
         knows_all |= mutated("node/founded-without-all") && !self.met.is_empty();
@@ -213,11 +219,12 @@ impl<O: Clone> Bootstrap<O> {
 }
 
 impl<O: Clone> Members<O> {
-    /// Continues to bootstrap the cluster, if this node is doing that. Returns how the cluster begins, once that is decided.
+    /// Continues the bootstrap, if one is in progress. Returns the decision once it is made.
     pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<Beginning> {
         let bootstrap = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none())?;
         let odd = bootstrap.with_other_state(self.before_log.checksum());
-        // A host does not know which groups its damaged log had. A substitute answers nobody, so those that have answered are new disks.
+        // A host does not know which groups its damaged log contained. A substitute store does not respond, so all responders are new
+        // stores.
         let are_all_new = !bootstrap.met.is_empty() && bootstrap.bootstrapped_by.is_none();
         if cx.is_hosted && are_all_new && bootstrap.missing().is_empty() {
             self.stores.begin_anew();
@@ -243,7 +250,7 @@ impl<O: Clone> Members<O> {
         beginning
     }
 
-    /// Asks the other initial members again, and tells the operator why the node waits. `odd` have another state.
+    /// Queries the other initial members again, and warns the operator about the wait. `mismatched` have a different initial state.
     fn retry_bootstrap(&mut self, odd: &[NodeId], cx: &mut Context) {
         let (Some(bootstrap), is_substitute) = (&mut self.bootstrap, self.stores.is_substitute()) else {
             return;
@@ -255,7 +262,7 @@ impl<O: Clone> Members<O> {
         }
         if bootstrap.complain_at <= cx.now {
             bootstrap.complain_at = cx.now + bootstrap.setup.timing.election_timeout_max;
-            // Members that have answered may have bootstrapped the cluster by now, and report that when asked.
+            // Members that have responded may have completed the bootstrap by now. They report that when queried.
             asked.extend(bootstrap.met.keys());
             let complaint = bootstrap.complaint(odd);
             if bootstrap.complained != complaint && self.stores.own_refusal().is_none() {
@@ -266,7 +273,7 @@ impl<O: Clone> Members<O> {
         asked.into_iter().for_each(|member| self.query_store(member, cx));
     }
 
-    /// Asks a node which disk it has recorded for this node.
+    /// Asks `member` which store it has recorded for this node.
     pub(crate) fn query_store(&self, member: NodeId, cx: &mut Context) {
         if self.bootstrap.is_some() {
             self.before_log.send_checksum(member, cx);
@@ -274,8 +281,7 @@ impl<O: Clone> Members<O> {
         self.send_hello(member, &PeerMessage::StoreQuery, cx);
     }
 
-    /// A disk that sends as `from` asks which disk this node has recorded for that member. `as_of` is the last entry that this node has
-    /// reached.
+    /// Responds to a store query from node `from`. `as_of` is the last entry that this node has reached.
     pub(crate) fn store_queried(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -284,11 +290,11 @@ impl<O: Clone> Members<O> {
     ) {
         let mut asks_back = false;
         let verdict = match &mut self.bootstrap {
-            // A cluster existed, so a node that is to bootstrap one has lost its data.
+            // A cluster existed, so a node that tries to bootstrap has lost its data.
             Some(_) if self.stores.is_substitute() => return,
             Some(bootstrap) if bootstrap.initial().is_voter(from) => {
                 if bootstrap.met.get(&from).is_some_and(|met| met.store != store) {
-                    bootstrap.met.remove(&from); // it is another disk by now, and has to answer again
+                    bootstrap.met.remove(&from); // the member has another store now, and has to respond again
                     bootstrap.checksums.remove(&from);
                 }
                 asks_back = !bootstrap.met.contains_key(&from);
@@ -298,7 +304,7 @@ impl<O: Clone> Members<O> {
                 bootstrap.differs = Some(from);
                 StoreVerdict::Unknown { as_of: Index::ZERO }
             }
-            // This node waits to be added itself, and knows no members.
+            // This node is itself waiting to be added, and knows no members.
             None if in_force.members().next().is_none() => {
                 return self.send_hello(from, &PeerMessage::Hello, cx);
             }
@@ -306,21 +312,22 @@ impl<O: Clone> Members<O> {
                 Some(known) => StoreVerdict::KnownBy(known),
                 None if in_force.is_voter(from) => StoreVerdict::KnownBy(StoreId::default()),
                 None if in_force.contains(from) => StoreVerdict::Awaited,
-                // The removal may never be committed, and this node must not guess which disk is the member's.
+                // The removal may never be committed, and this node must not guess the member's store.
                 None if self.removal.knows(from) => return self.send_hello(from, &PeerMessage::Hello, cx),
                 None => StoreVerdict::Unknown { as_of },
             },
         };
         self.before_log.send_checksum(from, cx);
-        // Before the answer, so that the other node answers this one before it can vote. Otherwise it could decide an entry with a third
-        // member and stop, and this node could never take its place in the quorum.
+        // Query before responding, so that the other node responds to this node before it can vote. Otherwise it could commit an entry with
+        // a third member and stop, and this node could never replace it in the quorum.
         if asks_back {
             self.send_hello(from, &PeerMessage::StoreQuery, cx);
         }
         self.send_hello(from, &PeerMessage::StoreVerdict { asked: store, verdict }, cx);
     }
 
-    /// A node reports what it knows of this disk, which cannot vote yet. Returns whether this disk is one that waits to be added.
+    /// Handles a verdict on this node's store during the bootstrap. Returns `true` if the node should stop bootstrapping and wait to be
+    /// added.
     pub(crate) fn verdict_in_bootstrap(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -350,16 +357,16 @@ impl<O: Clone> Members<O> {
             }
             StoreVerdict::KnownBy(known) => self.is_refused((from, store), known, in_force, cx),
             StoreVerdict::Awaited => return true,
-            // That node is to bootstrap a cluster, too, or knows of nothing that was decided in the one it has.
+            // The sender is also bootstrapping, or knows of no committed entry in its cluster.
             StoreVerdict::Unknown { as_of: Index::ZERO } => bootstrap.differs = Some(from),
             StoreVerdict::Unknown { .. } => self.is_refused((from, store), StoreId::default(), in_force, cx),
-            StoreVerdict::KnownSince { .. } => {} // meant for a node that refuses others, which a bootstrapping one never does
+            StoreVerdict::KnownSince { .. } => {} // sent only to a node that rejects stores, which a bootstrapping node never does
         }
         false
     }
 }
 
-/// What the operator of a node can do whose log was damaged. `missing` are the members that could supply it, and have not answered.
+/// Returns the warning for a node whose log was damaged. `missing` are the members that could supply the log but have not responded.
 fn damaged(missing: &[NodeId]) -> String {
     if missing.is_empty() {
         "the log of this node was damaged, and there is no other member that could supply what it held; the \

@@ -1,8 +1,8 @@
-//! [`Handshakes`]: whether a peer belongs to this node's cluster, and not to another cluster of the same name.
+//! [`Handshakes`]: checks that a peer belongs to this node's cluster, and not to another cluster of the same name.
 //!
-//! Store IDs are random, so a store that the membership records belongs to the cluster. With every other store the node first exchanges a
-//! [`Hello`], and until then drops its messages. The exchange uses the messages about stores, so it works on every transport, for each group
-//! of a host, and with versions that have no cluster IDs.
+//! Store IDs are random, so a store that the membership records belongs to the cluster. With any other store, the node first exchanges a
+//! [`Hello`], and drops the store's messages until then. The hello is attached to store queries and verdicts. So the handshake works on
+//! every transport, for each group of a host, and with versions that have no cluster IDs.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use crate::replica::members::Members;
 pub(crate) enum Relation {
     SameCluster,
     OtherCluster,
-    /// One of the nodes has yet to join a cluster, or runs a version without cluster IDs.
+    /// One of the nodes has not joined a cluster yet, or runs a version without cluster IDs.
     Undecided,
 }
 
@@ -38,13 +38,13 @@ impl<O: Clone> Members<O> {
         }
     }
 
-    /// Sends a message about stores, with this node's hello.
+    /// Sends a handshake message with this node's hello attached.
     pub(crate) fn send_hello(&self, to: NodeId, message: &NodeMessage, cx: &mut Context) {
         let hello = self.hello(cx).attachment();
         cx.send_with(to, message, hello, None);
     }
 
-    /// Whether this store is known to belong to the cluster.
+    /// Returns whether the store of `peer` is known to belong to the cluster.
     pub(crate) fn is_of_cluster(
         &self,
         (peer, store): (NodeId, StoreId),
@@ -52,7 +52,7 @@ impl<O: Clone> Members<O> {
         cx: &Context,
     ) -> bool {
         let is_recorded = |members: &Membership| members.store(peer) == Some(store);
-        // A new member of a version without cluster IDs answers no handshake.
+        // A new member that runs a version without cluster IDs does not respond to a handshake.
         let is_unchecked =
             cx.origin.get().is_none() && in_force.contains(peer) && in_force.store(peer).is_none();
         is_recorded(in_force)
@@ -61,7 +61,7 @@ impl<O: Clone> Members<O> {
             || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
     }
 
-    /// That membership is committed, in that entry. The stores that it removes stay known, because their last messages need an answer.
+    /// Records the membership that entry `at` commits. Removed stores stay known, because their last messages need a response.
     pub(crate) fn learn(&mut self, now: Time, at: Index, members: Membership) {
         let before = self.removal.members_as_of().1;
         for member in before.members().filter(|member| !members.voters().contains(member)) {
@@ -72,7 +72,7 @@ impl<O: Clone> Members<O> {
         self.removal.learn(now, at, members);
     }
 
-    /// Whether this member must not get entries yet: no store of it is recorded or has passed the handshake.
+    /// Returns whether `member` must not get entries yet, because no store of it is recorded or has completed the handshake.
     pub(crate) fn lacks_handshake(&self, member: NodeId, in_force: &Membership, cx: &Context) -> bool {
         in_force.store(member).is_none()
             && in_force.contains(member)
@@ -80,8 +80,8 @@ impl<O: Clone> Members<O> {
             && self.handshakes.get(&member).is_none_or(|(_, relation)| *relation != Relation::SameCluster)
     }
 
-    /// Takes the hello of a peer, and its verdict on this node's store if it gave one. An empty node that the peer's cluster has added takes
-    /// that cluster's origin.
+    /// Evaluates a peer's hello and its optional verdict on this node's store. An empty node that the peer's cluster has added adopts that
+    /// cluster's origin.
     pub(crate) fn handshake(
         &mut self,
         (peer, store): (NodeId, StoreId),
@@ -114,7 +114,7 @@ impl<O: Clone> Members<O> {
     }
 }
 
-/// What a peer's verdict says about this node.
+/// The entry for this node in a peer's membership, according to the peer's verdict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Acquaintance {
     /// The peer gave no verdict.
@@ -138,7 +138,7 @@ impl Acquaintance {
     }
 }
 
-/// `other` is `None` for a peer of a version before 0.1.2.
+/// Decides whether a peer belongs to the same cluster. `other` is `None` for a peer that runs a version before 0.1.2.
 fn relation(own: &Hello, other: Option<&Hello>, known: Acquaintance) -> Relation {
     use Acquaintance::{Listed, Recorded, Unasked};
     use Relation::{OtherCluster, SameCluster, Undecided};
@@ -146,12 +146,12 @@ fn relation(own: &Hello, other: Option<&Hello>, known: Acquaintance) -> Relation
     match (own.origin, other.and_then(|other| other.origin)) {
         (Some(own), Some(other)) if own.id == other.id => SameCluster,
         (Some(_), Some(_)) => OtherCluster,
-        // That version would derive other session IDs.
+        // A version before 0.1.2 would derive different session IDs.
         (Some(_), None) if other.is_none() => Undecided,
         _ if known == Recorded => SameCluster,
         (None, _) if own.is_empty && known == Listed => SameCluster,
         (None, _) if own.is_empty => Undecided,
-        // Neither cluster has an ID, so nothing can tell them apart.
+        // Neither cluster has an ID, so they are indistinguishable.
         (None, None) => SameCluster,
         (Some(_), None) if other.is_some_and(|other| other.is_empty || other.initial.is_some()) => Undecided,
         _ if known == Unasked => Undecided,
@@ -160,7 +160,7 @@ fn relation(own: &Hello, other: Option<&Hello>, known: Acquaintance) -> Relation
     }
 }
 
-/// The message for the operator about a peer of another cluster.
+/// Returns the warning about a peer of another cluster.
 pub(super) fn other_cluster(peer: NodeId, own: Option<ClusterId>, other: Option<ClusterId>) -> String {
     let describe = |id: Option<ClusterId>| {
         id.map_or_else(|| "data without a cluster ID".to_owned(), |id| format!("cluster ID {id}"))
@@ -185,7 +185,7 @@ mod tests {
         let unnamed = Hello { origin: None, initial: None, is_empty: false, is_ready: false };
         let of = |id| Hello { origin: Some(Origin { id: ClusterId([id; 16]), initial: None }), ..unnamed };
         let empty = Hello { is_empty: true, ..unnamed };
-        // The columns are the peer's verdicts: none, recorded, listed, stranger.
+        // The columns are the peer's verdicts: none, recorded, listed, unknown.
         for (own, other, expected) in [
             (of(1), Some(of(1)), [SameCluster; 4]),
             (of(1), Some(of(2)), [OtherCluster; 4]),

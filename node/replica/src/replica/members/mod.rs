@@ -1,4 +1,4 @@
-//! [`Members`]: the members of the cluster, and the disk of each.
+//! [`Members`]: everything that concerns the membership: bootstrap, store IDs, admin requests, addresses, versions and removal.
 
 pub(crate) mod admin_dedup;
 pub(crate) mod admin_requests;
@@ -26,7 +26,7 @@ use crate::cluster_version::ClusterVersion;
 use crate::options::NodeConfig;
 use crate::replica::context::Context;
 
-/// The members, and this node's place among them. `O` are the engine's options.
+/// The replica's state about the members of its cluster. `O` is the type of the engine's options.
 #[derive(Debug)]
 pub(crate) struct Members<O> {
     pub(crate) admin: AdminRequests,
@@ -35,7 +35,7 @@ pub(crate) struct Members<O> {
     pub(crate) removal: RemovalDetector,
     pub(crate) before_log: StateBeforeLog,
     handshakes: Handshakes,
-    /// Set until this disk can vote. Until then the engine may be read, but gets no events.
+    /// Set during the bootstrap. Meanwhile the engine may be read, but gets no events.
     pub(crate) bootstrap: Option<Box<Bootstrap<O>>>,
     pub(crate) versions: Versions,
 }
@@ -59,7 +59,7 @@ impl<O> Members<O> {
         }
     }
 
-    /// Whether nothing about the members is under way.
+    /// Returns whether no bootstrap, admin request, peer removal or removal check is in progress.
     pub(crate) fn is_settled(&self) -> bool {
         self.bootstrap.is_none()
             && !self.admin.is_busy()
@@ -67,7 +67,7 @@ impl<O> Members<O> {
             && self.removal.next_deadline() == Time::MAX
     }
 
-    /// A member reports its version and the digest of its form, and may ask for this one's.
+    /// Handles a member's report of its version and its schema digest. With `asks`, responds with this node's version.
     pub(crate) fn version_received(
         &mut self,
         from: NodeId,
@@ -84,6 +84,7 @@ impl<O> Members<O> {
     }
 }
 
+/// Formats node IDs as a comma-separated list.
 fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -1,16 +1,18 @@
-//! How a disk that replaces a damaged one gets its vote back without an operator: out of its **quarantine**.
+//! Automatic readmission of a *quarantined* member, whose new store replaces a damaged store.
 //!
-//! What was on the damaged disk is lost: entries, and also votes and acknowledgements that another member may still count. Entries can be
-//! sent again, votes cannot. So nothing that the new disk says counts, and its member is admitted anew:
+//! The damaged store's entries are lost. So are its votes and acknowledgements, which another member may still count. Entries can be
+//! replicated again, but votes cannot. So the new store's messages are rejected until its member is admitted again:
 //!
-//! 1. The disk asks each member that refuses it ([`Readmit`](crate::message::peer_message::PeerMessage::Readmit)). Only the leader acts.
-//! 2. The member, if it votes, becomes a learner that [returns](consensus_api::Membership::returns). Until that is committed it is known by
-//!    the damaged disk. From then on the others decide alone, and any quorum of them holds everything that was decided with the lost votes.
-//!    So a member that still counts those gains nothing by it.
-//! 3. The learner is known by its new disk from now on, and receives everything.
-//! 4. It asks for its vote, and gets it as soon as it has caught up.
+//! 1. The new store sends [`Readmit`](crate::message::peer_message::PeerMessage::Readmit) to each member that rejects it. Only the leader
+//!    acts on that message.
+//! 2. If the member is a voter, it becomes a learner that [returns](consensus_api::Membership::returns). It keeps the damaged store's ID
+//!    until that change is committed. From then on the other voters decide alone, and any quorum of them holds everything that the lost
+//!    votes helped to commit. So a member that still counts the lost votes gains nothing.
+//! 3. The membership records the new store, and the learner receives the log.
+//! 4. The learner requests its promotion, which happens once it has caught up.
 //!
-//! Each step is a change of membership like an operator's, and the log says which is next. So any member may lead, or stop, in between.
+//! Each step is an ordinary membership change, and the log determines the next step. So the leader may change, and any member may stop,
+//! between steps.
 
 use consensus_api::{Membership, NodeId, StoreId};
 
@@ -18,11 +20,11 @@ use crate::message::admin_request::AdminRequest;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 
-/// The ticket of requests that the node makes for itself: no caller waits for the outcome.
+/// The ticket of a request that the node makes itself. No caller waits for the outcome.
 const NO_CALLER: u64 = 0;
 
 impl<O> Members<O> {
-    /// A disk in quarantine asks to replace its member's damaged one.
+    /// Handles a quarantined store's request to replace the damaged store `lost`.
     pub(crate) fn readmit(
         &mut self,
         node: NodeId,
@@ -35,7 +37,7 @@ impl<O> Members<O> {
         }
     }
 
-    /// A returning learner asks for its vote, and asks again later if it was refused.
+    /// Requests this node's promotion if it is a returning learner. A rejected request is repeated periodically.
     pub(crate) fn ask_for_vote(&mut self, in_force: &Membership, cx: &Context) {
         let (node, every) = (cx.identity.node, cx.options.election_timeout_max * 4);
         if self.removal.asks_for_vote(cx.now, every) && in_force.returns(node) && cx.is_listed_in(in_force) {
@@ -43,8 +45,9 @@ impl<O> Members<O> {
         }
     }
 
+    /// Queues `request`, unless an equal request is pending.
     fn ask_once(&mut self, request: AdminRequest, cx: &Context) {
-        // The node repeats a request that came to nothing.
+        // A dropped request does no harm, because the requesting node repeats it.
         if self.admin.has_room() && !self.admin.waits_for(&request) {
             self.admin.queue((request, false), NO_CALLER, cx);
         }

@@ -1,8 +1,9 @@
-//! [`RemovalDetector`]: whether this node was removed from its cluster, as far as it can know.
+//! [`RemovalDetector`]: detects that this node was removed from its cluster.
 //!
-//! Only two sources count. **Its own log**: a committed membership without this node, after one that had it; unless the leader keeps
-//! sending, because then it was added again. **A member** that does not know this node, and has come at least as far in the log as the
-//! entry that makes this node a member. A member that lags, or one with a removal that is not committed, proves nothing.
+//! There are 2 sources of evidence. The first is **the node's own log**: a committed membership without this node follows a membership with
+//! it. That does not count if a leader keeps sending, because then the node was added again. The second is **another member** that does not
+//! know this node, and has reached at least the entry that made this node a member. A lagging member or an uncommitted removal proves
+//! nothing.
 
 use std::time::Duration;
 
@@ -13,29 +14,31 @@ use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::status::Removal;
 
+/// Tracks the committed membership, and the evidence that this node was removed.
 #[derive(Debug)]
 pub(crate) struct RemovalDetector {
     me: NodeId,
-    /// The newest committed membership that the state machine was given, and its entry.
+    /// The newest committed membership that was dispatched to the state machine.
     members: Membership,
+    /// The index of the entry that holds `members`.
     at: Index,
     was_member: bool,
-    /// It lost its vote with its disk.
+    /// Whether this node is a learner that lost its vote with its store.
     returns: bool,
-    /// When to ask for it.
+    /// The time of the next promotion request.
     ask_for_vote_at: Time,
-    /// The removal, and when it was learned.
+    /// The evidence of a removal, and the time at which it was found.
     removed: Option<(Removal, Time)>,
-    /// `removed` is confirmed: it has held for long enough.
+    /// Whether `removed` has held for long enough to be reported.
     is_confirmed: bool,
-    /// When to ask the other members whether they know this node. Set while it knows no leader.
+    /// The time of the next query whether the other members know this node. Set while this node has no leader.
     ask_at: Option<Time>,
-    /// The next deadline.
     look_at: Time,
 }
 
 impl RemovalDetector {
-    /// A node that begins from this membership. `is_initial` if it was started as an initial member.
+    /// Returns a detector that starts from the membership `members` at index `at`. `is_initial` says whether this node is an initial
+    /// member.
     fn new(me: NodeId, (at, members): (Index, Membership), is_initial: bool) -> Self {
         let was_member = is_initial || members.contains(me);
         let returns = members.returns(me);
@@ -55,7 +58,7 @@ impl RemovalDetector {
         }
     }
 
-    /// As the storage says.
+    /// Returns a detector that starts from the membership in the storage.
     pub(crate) fn recover(
         me: NodeId,
         initial: &Membership,
@@ -70,7 +73,7 @@ impl RemovalDetector {
         self.look_at
     }
 
-    /// Whether it has no sign of a removal, no timer, and no change to follow. It stays so for as long as this node has a leader.
+    /// Returns whether there is no evidence of a removal, no timer and no pending change. That stays true while this node has a leader.
     pub(crate) fn is_steady(&self) -> bool {
         self.removed.is_none()
             && !self.is_confirmed
@@ -79,12 +82,12 @@ impl RemovalDetector {
             && self.members.effective_from().is_none()
     }
 
-    /// A new disk can vote, among these members. Without members it waits to be added: whatever it was started as, it was not removed.
+    /// Resets the detector after the bootstrap. With an empty membership, the node waits to be added, and does not count as removed.
     pub(crate) fn begin(&mut self, members: Membership) {
         *self = Self::new(self.me, (Index::ZERO, members), false);
     }
 
-    /// That membership is committed, in that entry.
+    /// Records the membership that entry `at` commits.
     pub(crate) fn learn(&mut self, now: Time, at: Index, members: Membership) {
         let is_over = members.effective_from().is_some_and(|first| first <= at);
         let members = if is_over { members.without_outgoing() } else { members };
@@ -103,7 +106,7 @@ impl RemovalDetector {
         (self.members, self.at) = (members, at);
     }
 
-    /// Everything up to `index` is committed. If a change takes effect at an index, outgoing members stay until then.
+    /// Records that all entries up to `index` are committed. Outgoing members of a change with an effective index stay until that index.
     pub(crate) fn reached(&mut self, now: Time, index: Index) {
         if self.members.effective_from().is_some_and(|first| first <= index) {
             let members = std::mem::take(&mut self.members).without_outgoing();
@@ -111,7 +114,7 @@ impl RemovalDetector {
         }
     }
 
-    /// Node `by`, which has come as far as `as_of` in the log, does not know this one.
+    /// Records that node `by`, which has reached entry `as_of`, does not know this node.
     fn reported_by(&mut self, now: Time, by: NodeId, as_of: Index) {
         let mut may_know = self.members.contains(self.me) && self.members.contains(by) && as_of >= self.at;
         may_know |= mutated("node/removed-by-whoever-says-so");
@@ -120,12 +123,12 @@ impl RemovalDetector {
         }
     }
 
-    /// The newest committed membership that the state machine was given, and its entry.
+    /// Returns the newest committed membership that was dispatched to the state machine, with its index.
     pub(crate) const fn members_as_of(&self) -> (Index, &Membership) {
         (self.at, &self.members)
     }
 
-    /// Whether this node should ask for its vote now: once in `every`, until it has it.
+    /// Returns whether this node should request its promotion now. A returning learner does so once per `every`.
     pub(crate) fn asks_for_vote(&mut self, now: Time, every: Duration) -> bool {
         let is_due = self.returns && self.ask_for_vote_at <= now;
         if is_due {
@@ -147,24 +150,24 @@ impl RemovalDetector {
 }
 
 impl RemovalDetector {
-    /// Another node does not know this one.
+    /// Handles a report that node `by` does not know this node. The report is ignored while this node has a leader.
     pub(crate) fn reported_unknown(&mut self, by: NodeId, as_of: Index, cx: &Context) {
         if cx.standing.leader.is_none() {
             self.reported_by(cx.now, by, as_of);
         }
     }
 
-    /// Finds out whether this node was removed. Returns by which entry, if so: then no request waits for a leader.
+    /// Checks whether this node was removed. If so, returns the index of the removal, and requests should not wait for a leader.
     #[inline]
     pub(crate) fn check(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
         if cx.standing.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
             (self.ask_at, self.look_at) = (None, Time::MAX);
-            return None; // nearly always
+            return None; // the common case
         }
         self.weigh(in_force, cx)
     }
 
-    /// This node has no leader, or a sign that it was removed.
+    /// The slow path of [`check`](Self::check), for a node that has no leader or has evidence of a removal.
     #[cold]
     fn weigh(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
         let patience = cx.options.election_timeout_max;
@@ -179,7 +182,7 @@ impl RemovalDetector {
         self.is_confirmed = holds.is_some_and(|(holds, from)| holds && from <= cx.now);
         match holds {
             Some((true, from)) if from > cx.now => self.look_at = from,
-            Some((false, _)) if follows => self.removed = None, // a leader sends to it: it was added again
+            Some((false, _)) if follows => self.removed = None, // a leader sends to this node, so it was added again
             _ => {}
         }
         if self.is_confirmed != before {
@@ -187,12 +190,12 @@ impl RemovalDetector {
             cx.note(self.removal().map_or_else(back, |removal| removal.to_string()));
         }
         self.ask_whether_known(follows, cx);
-        // Requests end before that is certain. If this node is being added again right now, its clients have only asked another member.
+        // Requests fail before the removal is confirmed. If this node is being added again, its clients merely retry on another member.
         holds.filter(|(holds, _)| *holds)?;
         self.removed.as_ref().map(|(removal, _)| removal.at)
     }
 
-    /// A member that has known no leader for two of the longest election timeouts asks the others whether they know it.
+    /// Asks the other members whether they know this node, once it has had no leader for twice `election_timeout_max`.
     fn ask_whether_known(&mut self, follows: bool, cx: &mut Context) {
         let patience = cx.options.election_timeout_max;
         if follows || !self.members.contains(self.me) {

@@ -1,10 +1,11 @@
-//! [`StateBeforeLog`]: guards a replica that applies the log from entry 1 to the state that it was given.
+//! [`StateBeforeLog`]: ensures that a replica applies entry 1 only to the cluster's initial state.
 //!
-//! A cluster that begins with a state has no entry 1: its log begins behind a snapshot. Entry 1 exists in 2 cases:
+//! A cluster with an initial state has no entry 1, because its log begins after a snapshot. Entry 1 exists in 2 cases:
 //!
-//! * The cluster began blank, or its storage keeps no snapshots. The origin has the digest of the state, and each replica compares its own.
-//! * The cluster began with a member of a version before 0.1.2, and may have begun with a state. A member sends entry 1 only to initial
-//!   members. When another member needs that entry, the sender takes a snapshot and removes the entry.
+//! * The initial state was blank, or the storage keeps no snapshots. The origin has the digest of the state, and each replica compares its
+//!   own digest with it.
+//! * The cluster was bootstrapped with a member of a version before 0.1.2, and may have an initial state. A member sends entry 1 only to
+//!   initial members. When another member needs that entry, the sender takes a snapshot and compacts the entry away.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
@@ -14,13 +15,14 @@ use crate::message::peer_message::PeerMessage;
 use crate::origin::initial_state::InitialState;
 use crate::replica::context::Context;
 
+/// This node's knowledge of the state that precedes entry 1.
 #[derive(Debug, Default)]
 pub(crate) struct StateBeforeLog {
-    /// The digest and the checksum of the state that this node was given, unless a snapshot or its own disk has replaced that state.
+    /// The digest and the checksum of the state that was passed to the builder, unless a snapshot or persistent data has replaced it.
     given: Option<([u8; 16], Option<GivenState>)>,
-    /// The initial members with their stores, if the log still shows them.
+    /// The initial members with their stores, if the log still contains them.
     initial_members: Membership,
-    /// The state is stored as the snapshot of entry 0, as versions before 0.1.2 store it.
+    /// Whether the state is stored as a snapshot at index 0, as versions before 0.1.2 store it.
     pub(crate) is_saved: bool,
 }
 
@@ -48,7 +50,7 @@ impl StateBeforeLog {
         self.initial_members = members;
     }
 
-    /// Whether this member, with the store that it has now, is an initial member.
+    /// Returns whether `member`, with its current store, is an initial member.
     pub(crate) fn is_initial(&self, member: NodeId, in_force: &Membership) -> bool {
         self.initial_members.contains(member) && self.initial_members.store(member) == in_force.store(member)
     }
@@ -84,7 +86,7 @@ impl StateBeforeLog {
         }
     }
 
-    /// Another member of a cluster without an ID reports the checksum of the state that it was given.
+    /// Handles the checksum of another member's initial state, in a cluster without an ID. Warns if only this node has an initial state.
     pub(crate) fn checksum_received(&self, from: NodeId, other: GivenState, cx: &mut Context) {
         if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank()) {
             cx.note(format!(

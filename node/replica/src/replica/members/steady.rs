@@ -1,4 +1,4 @@
-//! [`WatchedMembers`]: knows when nothing is to be done about the members, so that a replica need not look at them for every entry.
+//! [`WatchedMembers`]: a dirty flag around [`Members`], which lets a replica skip membership upkeep for most entries.
 
 use std::ops::{Deref, DerefMut};
 
@@ -7,19 +7,20 @@ use consensus_api::{EngineStatus, Generation, Membership, NodeId, Role};
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 
-/// [`Members`], and whether they are *steady*. Whoever borrows them mutably ends that, so no change can go unnoticed.
+/// [`Members`], with a flag that says whether they are *steady*: they have no work and no timer. Any mutable borrow clears the flag, so no
+/// change goes unnoticed.
 #[derive(Debug)]
 pub(crate) struct WatchedMembers<O> {
     members: Box<Members<O>>,
     steady: Option<Steady>,
 }
 
-/// What the engine said when the members were found steady.
+/// The engine's leadership and membership at the time when the members were found steady.
 #[derive(Debug)]
 struct Steady {
     leadership: (Role, Generation, Option<NodeId>),
     in_force: Membership,
-    /// A copy, which is read in every round.
+    /// A copy of the upgrade counter, which the driver reads in every round.
     upgrade_changes: u64,
 }
 
@@ -32,7 +33,7 @@ impl<O> WatchedMembers<O> {
         Self { members: Box::new(members), steady: None }
     }
 
-    /// Whether no part of them has work or a timer, at any time, and this node may act.
+    /// Returns whether the members have no work and no timer, and this node may act as a member.
     pub(crate) const fn is_steady(&self) -> bool {
         self.steady.is_some()
     }
@@ -45,13 +46,13 @@ impl<O> WatchedMembers<O> {
         self.steady.as_ref().map_or_else(|| self.members.versions.changes(), |steady| steady.upgrade_changes)
     }
 
-    /// The engine has taken a step.
+    /// Clears the steady flag if the engine's last step changed the leadership or the membership.
     #[inline]
     pub(crate) fn follow(&mut self, standing: &EngineStatus, in_force: &Membership) {
         self.steady.take_if(|it| it.leadership != leadership(standing) || !it.in_force.is_clone_of(in_force));
     }
 
-    /// Finds out whether they are steady.
+    /// Recomputes the steady flag.
     pub(crate) fn review(&mut self, in_force: &Membership, cx: &Context) {
         self.steady = self.members.have_no_work(in_force, cx).then(|| Steady {
             leadership: leadership(&cx.standing),
@@ -62,7 +63,7 @@ impl<O> WatchedMembers<O> {
 }
 
 impl<O> Members<O> {
-    /// Of the context, this depends on the node's identity and on who leads, and on nothing that changes otherwise.
+    /// Returns whether the members are steady. Of `cx`, the result depends only on the node's identity and on the leadership.
     pub(crate) fn have_no_work(&self, in_force: &Membership, cx: &Context) -> bool {
         cx.standing.leader.is_some()
             && self.may_act(in_force, cx)

@@ -1,9 +1,9 @@
-//! [`StoreGuard`]: whether a member's messages come from the disk that holds its votes and acknowledgements.
+//! [`StoreGuard`]: checks that a member's messages come from the store that holds its votes and acknowledgements.
 //!
-//! The log records which disk a member has. A node that is behind may still know the old one and refuse the new. If the refused member
-//! leads, the node would never catch up. So a refused member names the committed entry that lists its disk, and is accepted until this node
-//! has reached that entry. A replaced disk can do that, too, but it can only name an entry before its replacement. So it is accepted no
-//! further than up to there, where it was still the member's.
+//! The log records each member's store. A lagging node may still know the old store, and reject the new store. If the rejected member is
+//! the leader, the lagging node would never catch up. So a rejected member names the committed entry that records its store, and is
+//! accepted until the lagging node has reached that entry. A replaced store can do the same, but it can only name an entry before its
+//! replacement. So it is accepted only for the part of the log in which it still belonged to the member.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +17,16 @@ use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Action;
 use crate::status::StoreRefusal;
 
+/// The stores that this node rejects, or accepts provisionally.
 #[derive(Debug, Default)]
 pub(crate) struct StoreGuard {
-    /// Refused disks of other members, by member.
+    /// The rejected stores of other members.
     refused: BTreeMap<NodeId, StoreRefusal>,
-    /// The refusal of this node's own disk, as others report it.
+    /// The rejection of this node's own store, as other members report it.
     own: Option<StoreRefusal>,
-    /// Disks listed by a committed entry that this node has not reached yet, and the index of that entry, by member.
+    /// For each member, a store that is recorded by a committed entry which this node has not reached, and the index of that entry.
     ahead: BTreeMap<NodeId, (StoreId, Index)>,
-    /// This node's disk replaces a damaged one.
+    /// Whether this node's store replaces a damaged store.
     is_substitute: bool,
 }
 
@@ -38,12 +39,13 @@ impl StoreGuard {
         self.is_substitute
     }
 
-    /// All other initial members are new, too: so the damaged disk held nothing of this group.
+    /// Clears the substitute flag. Call it if all other initial members are new too, because then the damaged store held nothing of this
+    /// group.
     pub(crate) const fn begin_anew(&mut self) {
         self.is_substitute = false;
     }
 
-    /// Lists a store of another cluster among the refused stores, if it sends as a member that has another store.
+    /// Lists a store of another cluster as rejected, without a warning, if it sends as a member that has another store.
     pub(super) fn refuse_quietly(&mut self, (node, found): (NodeId, StoreId), in_force: &Membership) {
         if let Some(known) = in_force.store(node) {
             self.refused.insert(node, StoreRefusal { node, known, found });
@@ -60,13 +62,13 @@ impl StoreGuard {
 }
 
 impl<O: Clone> Members<O> {
-    /// Disks that send as members for which other disks are recorded. This node's own may be among them.
+    /// Returns the rejected stores. This node's own store may be among them.
     pub(crate) fn refused_stores(&self, in_force: &Membership, cx: &Context) -> Vec<StoreRefusal> {
         let own = self.stores.own.iter().filter(|_| !cx.is_listed_in(in_force));
         self.stores.refused.values().chain(own).copied().collect()
     }
 
-    /// Whether messages from this disk count as the member's. If not, answers with the disk that is recorded for the member.
+    /// Returns whether messages from `store` count as messages of the member `from`. If not, responds with the recorded store.
     pub(crate) fn admits(
         &mut self,
         from: NodeId,
@@ -90,7 +92,7 @@ impl<O: Clone> Members<O> {
         false
     }
 
-    /// A node reports what it knows of this disk, which is not bootstrapping a cluster.
+    /// Handles a verdict on this node's store, outside the bootstrap.
     pub(crate) fn verdict_for_member(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -98,7 +100,7 @@ impl<O: Clone> Members<O> {
         in_force: &Membership,
         cx: &mut Context,
     ) {
-        // An empty node has no cluster yet, and has to learn that its disk is refused.
+        // An empty node has no cluster yet, but must learn that its store is rejected.
         let is_empty = in_force.members().next().is_none();
         match (verdict, relation) {
             (_, Relation::OtherCluster) => {}
@@ -117,15 +119,15 @@ impl<O: Clone> Members<O> {
         }
     }
 
-    /// Whether `store` is the member's disk as of an entry that this node has not reached, and `known` the one it had until there.
+    /// Returns whether `store` is recorded for `member` by an entry that this node has not reached, and `known` is the previous store.
     fn is_ahead(&self, member: NodeId, store: StoreId, known: StoreId) -> bool {
         let says = self.stores.ahead.get(&member).filter(|(ahead, _)| *ahead == store);
         let (upto, members) = self.removal.members_as_of();
         says.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
     }
 
-    /// The member reports that the committed entry `as_of` lists its disk. The transport gets the disk, lest a process on the old one keep
-    /// it out.
+    /// Handles a member's report that the committed entry `as_of` records its store. The transport is given that store, so that a process
+    /// on the old store cannot block the connection.
     pub(crate) fn store_recorded_since(
         &mut self,
         (member, store): (NodeId, StoreId),
@@ -146,7 +148,7 @@ impl<O: Clone> Members<O> {
         }
     }
 
-    /// Another node has another disk recorded for this one or, if `known` is zero, does not know it.
+    /// Handles a report that node `by` has recorded the store `known` for this node. If `known` is zero, `by` does not know this node.
     pub(crate) fn is_refused(
         &mut self,
         (by, asked): (NodeId, StoreId),
@@ -159,7 +161,7 @@ impl<O: Clone> Members<O> {
             let verdict = StoreVerdict::KnownSince { as_of };
             return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
-        // The entry that lists this disk may never be committed. Then the current leader has to be asked to record it.
+        // The entry that records this store may never be committed. Then the current leader has to be asked to record the store.
         let returns = self.stores.is_substitute && cx.can.membership_change && known != StoreId::default();
         if cx.is_listed_in(in_force) && !returns {
             return;
@@ -180,8 +182,8 @@ impl<O: Clone> Members<O> {
 }
 
 impl<O> Members<O> {
-    /// Whether the engine may act by itself. Not while another disk is recorded for this node: then it learns what is decided, but is no
-    /// candidate.
+    /// Returns whether the engine may get ticks. While another store is recorded for this node, the node learns committed entries but does
+    /// not campaign.
     pub(crate) fn may_act(&self, in_force: &Membership, cx: &Context) -> bool {
         let known = in_force.store(cx.identity.node);
         let is_another = known.map_or(self.stores.own.is_some(), |known| known != cx.identity.store);

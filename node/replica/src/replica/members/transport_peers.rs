@@ -1,4 +1,4 @@
-//! [`TransportPeers`]: tells the transport the addresses and the disks of the members, as the membership in force lists them.
+//! [`TransportPeers`]: keeps the transport's peer addresses and store IDs in sync with the effective membership.
 
 mod address_discovery;
 mod address_records;
@@ -14,15 +14,17 @@ use crate::replica::members::transport_peers::address_discovery::AddressDiscover
 use crate::replica::members::transport_peers::address_records::AddressRecords;
 use crate::replica::outputs::Action;
 
+/// The peers that the transport knows, and the state of address discovery and recording.
 #[derive(Debug)]
 pub(crate) struct TransportPeers {
-    /// The members that the transport was told of.
+    /// The membership that was last passed to the transport.
     pub(crate) known: Membership,
-    /// The newest members in the log when this node started, and their entry. Until it is known what was committed there, peers are dialled
-    /// at these addresses: an engine that does not know yet could not ask them otherwise.
+    /// The newest membership in the log at startup, with its index. Peers are dialled at its addresses until that index is committed.
+    /// Otherwise an engine that does not know the commit index yet could not reach them.
     logged: Option<(Index, Membership)>,
-    /// Former members, and when the transport is to forget them: until then it delivers the last messages to them.
+    /// Removed members, with the time at which the transport forgets them. Until then it delivers the last messages to them.
     leaving: BTreeMap<NodeId, Time>,
+    /// Time for which the transport keeps a removed member.
     patience: Duration,
     pub(crate) discovery: AddressDiscovery,
     pub(crate) records: AddressRecords,
@@ -40,12 +42,12 @@ impl TransportPeers {
         }
     }
 
-    /// Whether no former member is yet to be forgotten.
+    /// Returns whether the transport has forgotten all removed members.
     pub(crate) fn is_settled(&self) -> bool {
         self.leaving.is_empty()
     }
 
-    /// Whether the transport knows these members, and no address is to be asked for or recorded.
+    /// Returns whether the transport knows the `effective` membership, and no address has to be requested or recorded.
     pub(crate) fn is_steady(&self, in_force: &Membership, cx: &Context) -> bool {
         let are_addresses_kept = || self.discovery.is_steady(in_force, cx) && self.records.is_steady(cx);
         self.logged.is_none()
@@ -59,7 +61,7 @@ impl TransportPeers {
         self.leaving.values().copied().fold(due, Time::min)
     }
 
-    /// Takes note of the membership in force, and of the time. Tells the transport of changes.
+    /// Passes membership changes to the transport, and removes peers whose time is over. `commit` is the commit index.
     #[inline]
     pub(crate) fn update(&mut self, now: Time, in_force: (&Membership, Index), actions: &mut Vec<Action>) {
         if self.logged.is_some() || !self.leaving.is_empty() || *in_force.0 != self.known {
@@ -74,7 +76,7 @@ impl TransportPeers {
             Some((_, logged)) => with_addresses(members, logged),
             None => Cow::Borrowed(members),
         };
-        // A node without members knows of none that has left.
+        // An empty membership does not mean that any member has left.
         let is_news = **members != self.known && members.members().next().is_some();
         if is_news {
             for node in members.members() {
@@ -101,13 +103,13 @@ impl TransportPeers {
     }
 }
 
-/// The newest members in the log, committed or not.
+/// Returns the newest membership in the log, committed or not, with its index.
 fn logged_members(outline: &LogSummary) -> Option<(Index, Membership)> {
     let newest = outline.memberships().last()?;
     Some((newest.index, Membership::decode(&newest.body).ok()?))
 }
 
-/// These members at the addresses that `others` lists.
+/// Returns `members` with the addresses that `others` lists.
 fn with_addresses<'a>(members: &'a Membership, others: &Membership) -> Cow<'a, Membership> {
     let new = members.members().filter_map(|node| Some((node, others.address(node)?)));
     new.fold(Cow::Borrowed(members), |members, (node, address)| {
@@ -128,7 +130,7 @@ mod tests {
         Action::SetAddress(NodeId(2), Some(address.to_owned()))
     }
 
-    /// What the transport is to do after an update with these members.
+    /// Returns the actions for the transport after an update with `members`.
     fn update(peers: &mut TransportPeers, now: Time, members: &Membership, commit: u64) -> Vec<Action> {
         let mut actions = Vec::new();
         peers.update(now, (members, Index(commit)), &mut actions);
@@ -154,7 +156,7 @@ mod tests {
         assert_eq!(peers.next_deadline(), Time::MAX);
     }
 
-    /// A node on a wiped disk was given the initial members, and is added again: it keeps those it knew from its start.
+    /// A node with a wiped store was started with the initial members, and is added again. It keeps the peers that it was started with.
     #[test]
     fn no_peer_is_forgotten_for_want_of_a_membership() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
@@ -163,7 +165,7 @@ mod tests {
         assert_eq!(peers.next_deadline(), Time::MAX);
     }
 
-    /// A member that is added again has another disk, or will have one, which its old disk must not keep out.
+    /// A member that is added again has a new store. The old store ID must not block its connection.
     #[test]
     fn the_transport_learns_of_a_new_disk_of_a_member() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
@@ -178,7 +180,7 @@ mod tests {
         assert_eq!(told, [vec![], first, vec![], change(None), vec![], again, change(None)]);
     }
 
-    /// The others may have committed something else at that index.
+    /// The other members may have committed a different entry at that index.
     #[test]
     fn where_the_log_says_that_members_are_counts_until_it_is_known_what_was_chosen() {
         let at = |address| voters(&[1, 2]).with_address(NodeId(2), address).unwrap();

@@ -1,8 +1,8 @@
-//! [`Versions`]: which versions the members run, and when they agree on a later one. [`ClusterVersion`] says what that means.
+//! [`Versions`]: exchanges the members' versions, and proposes a new [`ClusterVersion`] once all members support it.
 //!
-//! A member that runs a later version than the agreed one asks the others, and reports its own with the question. The leader (without one,
-//! the first voter) proposes the lowest of all versions, once all members have just reported theirs. If a member is replaced by an older
-//! one at that very moment, the entry itself stops it.
+//! A member that runs a version above the agreed version queries the others, and includes its own version. The leader, or the first voter
+//! of a leaderless engine, proposes the lowest version once it has a recent report from every member. If a member is downgraded at that
+//! moment, the agreement entry stops it.
 
 mod forms;
 
@@ -16,36 +16,36 @@ use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::versions::forms::Forms;
 
+/// The version of this node, the agreed version, and the versions that other members have reported.
 #[derive(Debug)]
 pub(crate) struct Versions {
     pub(crate) own: ClusterVersion,
     agreed: ClusterVersion,
     reports: BTreeMap<NodeId, Report>,
-    /// When to ask the others again.
+    /// The time of the next round of queries.
     ask_at: Time,
-    /// The next deadline.
     look_at: Time,
-    /// An agreement is under way until then.
+    /// The deadline of the agreement proposal in flight.
     agreeing_until: Time,
-    /// Since when this member runs a later version than the agreed one.
+    /// The time since which this node has run a version above the agreed version.
     wants_since: Option<Time>,
-    /// Set once that has lasted as long as a request may take.
+    /// The request timeout, once it has passed since `ahead_since`.
     waited: Option<Duration>,
-    /// There are no others to agree with: the cluster is not bootstrapped yet, or this node is not a member.
+    /// Whether there are no members to agree with, because the cluster is not bootstrapped or this node is not a member.
     has_no_peers: bool,
     /// Counts changes of [`upgrade`](Self::upgrade).
     changes: u64,
     pub(crate) forms: Forms,
 }
 
-/// What another member has reported.
+/// The state of the version query to another member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Report {
-    /// Nothing yet. It was first asked at that time.
+    /// No response yet. Holds the time of the first query.
     Awaited(Time),
-    /// Nothing, for so long that the operator gets a note.
+    /// No response within the timeout. [`Upgrade`] lists the member as behind.
     Silent,
-    /// This version, at that time.
+    /// The member reported this version at this time.
     Runs(ClusterVersion, Time),
 }
 
@@ -66,12 +66,12 @@ impl Versions {
         }
     }
 
-    /// Whether this member runs a later version than the agreed one.
+    /// Returns whether this node runs a version above the agreed version.
     const fn wants_more(&self) -> bool {
         !self.agreed.covers(self.own)
     }
 
-    /// Whether this member runs a later version than the agreed one, and knows of no member that stands in the way.
+    /// Returns whether this node runs a version above the agreed version, and no member is known to block an agreement.
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
         let is_behind = |member| match self.reports.get(&member) {
             Some(Report::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
@@ -84,24 +84,24 @@ impl Versions {
         self.look_at.min(self.forms.next_deadline())
     }
 
-    /// Whether all members have this one's form and were told so, and no later version is to be agreed on.
+    /// Returns whether the schemas were exchanged and match, and no new version is to be agreed on.
     pub(crate) fn is_steady(&self, members: &Membership, me: NodeId) -> bool {
         let has_greeted = self.forms.has_greeted || members.members().all(|member| member == me);
         has_greeted && !self.wants_more() && !self.forms.are_mixed() && self.next_deadline() == Time::MAX
     }
 
-    /// Whether this member has reported its version. If so, it reads messages that the first release could not.
+    /// Returns whether `node` has reported its version. If so, it can decode messages that release 0.1.0 cannot.
     pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
         matches!(self.reports.get(&node), Some(Report::Runs(..)))
     }
 
-    /// A member became reachable.
+    /// Schedules a new exchange of versions and schemas, because a peer has connected.
     pub(crate) const fn meet(&mut self, now: Time) {
         self.ask_at = now;
         self.forms.greet_again();
     }
 
-    /// This member became unreachable: a node that comes back under its number may run another version.
+    /// Discards the version of an unreachable member, which may restart with another version.
     pub(crate) fn lose(&mut self, now: Time, node: NodeId) {
         self.forms.lose(node);
         if let Some(report @ Report::Runs(..)) = self.reports.get_mut(&node) {
@@ -110,7 +110,7 @@ impl Versions {
         }
     }
 
-    /// A request that needs a later version than the agreed one waits no longer than for a leader.
+    /// Tracks the wait for an agreement. A request that needs the new version waits no longer than it would for a leader.
     fn wait(&mut self, now: Time, deadline: Duration) {
         let over = *self.wants_since.get_or_insert(now) + deadline;
         if self.waited.is_none() && now >= over {
@@ -120,7 +120,7 @@ impl Versions {
         self.look_at = if self.waited.is_none() { over } else { Time::MAX };
     }
 
-    /// Notes that this member is asked.
+    /// Records a query to `node`, and expires its report if that is too old.
     fn ask(&mut self, now: Time, node: NodeId, patience: Duration) {
         let report = self.reports.entry(node).or_insert(Report::Awaited(now));
         let before = *report;
@@ -132,7 +132,7 @@ impl Versions {
         self.changes += u64::from(*report != before);
     }
 
-    /// The lowest version of all members, if all have reported theirs since then.
+    /// Returns the lowest version of all members, if each has reported its version at or after `since`.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
         members.members().filter(|member| *member != me).try_fold(self.own, |lowest, member| {
             match self.reports.get(&member)? {
@@ -144,7 +144,7 @@ impl Versions {
 }
 
 impl Versions {
-    /// The members have agreed on this version, according to an entry or a snapshot.
+    /// Records an agreed version from an entry or a snapshot.
     pub(crate) fn agree(&mut self, version: ClusterVersion) {
         let agreed = self.agreed.highest(version);
         if agreed != self.agreed {
@@ -154,7 +154,7 @@ impl Versions {
         }
     }
 
-    /// How far the members have come with an upgrade.
+    /// Returns the progress of the upgrade.
     pub(crate) fn upgrade(&self, me: NodeId, members: &Membership) -> Upgrade {
         let Self { own, agreed, reports, waited, .. } = self;
         let mut upgrade = Upgrade { agreed: *agreed, own: *own, waited: *waited, behind: Vec::new() };
@@ -171,19 +171,19 @@ impl Versions {
         upgrade
     }
 
-    /// Counts changes of [`upgrade`](Self::upgrade).
+    /// Returns a counter that increases whenever [`upgrade`](Self::upgrade) changes.
     pub(crate) const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// A member reports its version, and may ask for this one's. Returns whether that is news.
+    /// Records a member's version and schema digest. With `asks`, responds with this node's version. Returns whether the version is new.
     pub(crate) fn hear(
         &mut self,
         from: NodeId,
         (version, form, asks): (ClusterVersion, u32, bool),
         cx: &mut Context,
     ) -> bool {
-        // A member with another version may well have other commands.
+        // Another version of the state machine may have other commands, so its schema is not compared.
         let is_alike = version.machine == self.own.machine;
         if self.forms.hear(cx.now, from, if is_alike { form } else { 0 }) {
             cx.send(from, PeerMessage::PayloadSchema(PayloadSchema::clone(self.forms.own())));
@@ -195,19 +195,19 @@ impl Versions {
         let is_news = !matches!(before, Some(Report::Runs(before, _)) if before == version);
         if is_news {
             self.changes += 1;
-            // The others may have reported theirs long ago.
+            // The reports of the other members may be too old for an agreement.
             self.ask_at = cx.now;
         }
         is_news
     }
 
-    /// Sends a member this one's version, and perhaps asks for its own.
+    /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
         cx.send(to, PeerMessage::Version { version: self.own, asks, form: self.forms.own_digest() });
     }
 
-    /// Asks a node for the members' addresses. One that has not reported its version may be unable to read that, and is asked for its version
-    /// first. Returns whether it has.
+    /// Requests the members' addresses from `node`. A node that has not reported its version may be unable to decode that request, so it is
+    /// asked for its version instead. Returns whether the addresses were requested.
     pub(crate) fn ask_for_members(&self, node: NodeId, cx: &mut Context) -> bool {
         let has_sent_version = self.has_sent_version(node);
         if has_sent_version {
@@ -218,14 +218,14 @@ impl Versions {
         has_sent_version
     }
 
-    /// Sends a member the form of this one's commands, if it is known.
+    /// Sends the digest of this node's command schema to `member`, if the schema is known.
     pub(crate) fn greet(&self, member: NodeId, cx: &mut Context) {
         if self.forms.own_digest() != 0 {
             self.send_version(member, true, cx);
         }
     }
 
-    /// Sends all members the form of this one's commands, before anything else.
+    /// Sends the digest of this node's command schema to all members, unless that was done since the last new connection.
     pub(crate) fn greet_all(&mut self, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
         if !self.forms.has_greeted {
@@ -236,7 +236,7 @@ impl Versions {
         }
     }
 
-    /// Asks the others for their versions. Returns the one to agree on, if all run a later one.
+    /// Queries the other members' versions. Returns the version to propose, if all members run a version above the agreed version.
     #[inline]
     pub(crate) fn exchange(
         &mut self,
@@ -246,7 +246,7 @@ impl Versions {
     ) -> Option<ClusterVersion> {
         if !self.wants_more() {
             self.look_at = Time::MAX;
-            return None; // nearly always
+            return None; // the common case
         }
         self.seek_agreement(members, is_bootstrapping, cx)
     }

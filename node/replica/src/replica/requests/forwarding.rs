@@ -1,5 +1,4 @@
-//! [`Forwarding`]: proposals on their way to the leader, and those that other nodes forward to this one. The node that places an entry in
-//! the log decides its time: see [`Timekeeper`](timekeeper::Timekeeper).
+//! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on the leader.
 
 pub(crate) mod clocks;
 mod timekeeper;
@@ -16,49 +15,50 @@ use crate::replica::pause::Pause;
 use crate::replica::per_incarnation::PerIncarnation;
 use crate::replica::requests::forwarding::clocks::Clocks;
 
+/// The state of proposal forwarding, on both the sending and the receiving side.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
-    /// The newest sequence that each incarnation of another node forwarded here, so that a duplicated frame is never taken twice.
+    /// The highest sequence number that each incarnation of each peer has forwarded. It prevents accepting a duplicated frame.
     newest: PerIncarnation<u64>,
-    /// Backoff after the leader refused a proposal.
+    /// Backoff after the leader rejected a proposal.
     pub(crate) pause: Pause,
-    /// The leader that the transport cannot reach, until this node hears from it again.
+    /// The leader that the transport reports as unreachable, until a message from it arrives.
     lost: Option<NodeId>,
-    /// The generation whose leader refused an entry for its time, as members of the first release do if their own clock is behind.
+    /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that if its own clock is behind.
     untimed: Option<Generation>,
-    /// The clocks that entries get their time from.
     pub(crate) clocks: Clocks,
 }
 
 impl Forwarding {
-    /// That node is reachable. Some transports report only losses, so any message from it counts.
+    /// Marks `node` as reachable. Some transports report only lost connections, so any message from the node counts.
     pub(crate) fn hears(&mut self, node: NodeId) {
         self.lost.take_if(|lost| *lost == node);
     }
 
-    /// The transport cannot reach this node. If it leads, proposals wait here.
+    /// Marks `node` as unreachable. If it is the leader, proposals stay queued.
     pub(crate) fn lose(&mut self, node: NodeId, cx: &Context) {
         if cx.standing.leader == Some(node) {
             self.lost = Some(node);
         }
     }
 
-    /// The leader, if there is one and it is reachable.
+    /// Returns the leader, if it is known and reachable.
     pub(crate) fn leader(&self, cx: &Context) -> Option<NodeId> {
         cx.standing.leader.filter(|leader| self.lost != Some(*leader))
     }
 
-    /// Backoff after a refusal: a moment later this node may know the new leader.
+    /// Starts the backoff after a rejection. This node may learn the new leader meanwhile.
     pub(crate) fn pause(&mut self, cx: &Context) {
         self.pause = Pause::until(cx.now + cx.options.heartbeat / 10);
     }
 
-    /// The leader refused an entry for its time. Until another leads, entries go there without one.
+    /// Omits the time from forwarded entries until the leader changes, because the leader rejected an entry for its time.
     pub(crate) fn omit_time(&mut self, cx: &Context) {
         self.untimed = Some(cx.standing.generation);
     }
 
-    /// The time for new entries. Only the node that places them in the log must know it.
+    /// Returns the time for new entries, given the current `log_time`. Only the leader needs to know log time, so it gets `None` until
+    /// then.
     pub(crate) fn time_of_entries(&self, leader: NodeId, cx: &Context) -> Option<LogTime> {
         let time = self.clocks.log_time(cx.now);
         if leader == cx.identity.node {
@@ -68,7 +68,7 @@ impl Forwarding {
         Some(time.filter(|_| may_be_given).unwrap_or_default())
     }
 
-    /// Whether this node is to consider an entry that another forwarded. A frame may come twice, and each sequence counts once.
+    /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and each sequence number counts once.
     pub(crate) fn is_new(&mut self, proposal: ProposalId, members: &Membership) -> bool {
         let newest = self.newest.of(proposal.node, proposal.incarnation, members);
         let is_new = proposal.sequence > *newest;
@@ -82,13 +82,13 @@ impl Forwarding {
     }
 }
 
-/// Answers the node that forwarded a proposal: this one did not take it, and never will.
+/// Notifies the sender of a forwarded proposal that this node did not accept it, and never will.
 pub(crate) fn refuse(proposal: ProposalId, reason: ForwardRefusal, cx: &mut Context) {
     let ProposalId { node, incarnation, sequence } = proposal;
     cx.send(node, PeerMessage::ForwardRefused { incarnation, sequence, reason });
 }
 
-/// Whether a node may propose this entry, and the state machine can apply it as far as this node can tell.
+/// Returns whether `entry` has a kind that peers may propose, and a well-formed body.
 pub(crate) fn is_sound(entry: &Entry) -> bool {
     let sound = |command: Bytes| match entry.kind {
         EntryKind::Sessions => SessionOp::decode(&mut command.clone()).is_ok(),

@@ -1,25 +1,25 @@
-//! [`Freshness`]: how old the state of a node may be.
+//! [`Freshness`]: an upper bound on the staleness of a node's state.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use consensus_api::{Index, Time};
 
-/// What a node knows of the age of its own state. It learns it from the linearizable reads that passed through it: a leader confirmed
-/// that the state after some index covers every write answered before the node asked.
+/// Tracks the staleness of the local state from completed read-index rounds. Each round confirms that the state at the read index contains
+/// every write that completed before the round began.
 #[derive(Debug, Default)]
 pub(crate) struct Freshness {
-    /// Every write answered before this moment, anywhere, is applied here.
+    /// The latest time before which every completed write, on any node, is applied here.
     pub(super) reached: Option<Time>,
-    /// The same for moments whose index is not applied yet. Both halves ascend.
+    /// Read index and start time of each round whose index is not applied yet. Both components ascend.
     ahead: VecDeque<(Index, Time)>,
 }
 
-/// Moments remembered while the state machine lags. Beyond that, the newest replaces the last.
+/// Maximum length of `ahead`. When it is full, a new round replaces the last round.
 const AHEAD_MAX: usize = 64;
 
 impl Freshness {
-    /// The leader answered a question of time `asked`: the state after `index` covers it.
+    /// Records that a round which began at `asked` returned the read index `index`.
     pub(crate) fn learned(&mut self, index: Index, asked: Time) {
         while self.ahead.back().is_some_and(|(later, before)| *later >= index && *before <= asked) {
             self.ahead.pop_back();
@@ -33,12 +33,12 @@ impl Freshness {
         self.ahead.push_back((index, asked));
     }
 
-    /// Whether no moment waits for the state machine.
+    /// Returns whether no round waits for the state machine.
     pub(crate) fn is_idle(&self) -> bool {
         self.ahead.is_empty()
     }
 
-    /// The state machine has applied everything up to `applied`.
+    /// Records that the state machine has applied all entries up to `applied`.
     pub(crate) fn applied(&mut self, applied: Index) {
         while let Some((index, asked)) = self.ahead.front().copied()
             && index <= applied
@@ -48,7 +48,7 @@ impl Freshness {
         }
     }
 
-    /// The highest possible age of the state; `None` while nothing is known.
+    /// Returns the maximum staleness of the state, or `None` if it is unknown.
     pub(crate) fn age(&self, now: Time) -> Option<Duration> {
         self.reached.map(|reached| now.since(reached))
     }

@@ -1,4 +1,4 @@
-//! [`Requests`]: requests that wait for an answer.
+//! [`Requests`]: the pending proposals and reads.
 
 pub(crate) mod forwarding;
 pub(crate) mod freshness;
@@ -17,21 +17,23 @@ use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::options::NodeConfig;
 use crate::replica::context::Context;
 
-/// The requests of this node's clients, and those of other members.
+/// The pending requests of this node's clients, and the state for requests that other members forward.
 #[derive(Debug)]
 pub(crate) struct Requests<P, R> {
     pub(crate) proposals: Proposals<P>,
     pub(crate) reads: Reads<R>,
     pub(crate) forwarding: Forwarding,
+    /// Uncommitted proposals below this generation can never commit, so they are retried.
     aborted: Limit,
+    /// Uncommitted proposals below this generation have an unknown outcome.
     forgotten: Limit,
 }
 
-/// A generation below which the engine has decided the fate of all proposals.
+/// A generation below which the engine has settled all proposals.
 #[derive(Default, Debug)]
 struct Limit {
     generation: Generation,
-    /// It is valid once everything up to this index was given to the state machine.
+    /// The limit takes effect once all entries up to this index are dispatched to the state machine.
     valid_behind: Option<Index>,
 }
 
@@ -42,7 +44,7 @@ impl Limit {
         }
     }
 
-    /// The generation, once, if the state machine was given everything before entry `next`.
+    /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's index.
     fn take_valid(&mut self, next: Index) -> Option<Generation> {
         self.valid_behind.take_if(|upto| next > *upto).map(|_| self.generation)
     }
@@ -60,12 +62,12 @@ impl<P, R> Requests<P, R> {
         }
     }
 
-    /// Whether nothing waits, not even what no client does.
+    /// Returns whether nothing is pending, including internal proposals.
     pub(crate) fn is_idle(&self) -> bool {
         self.proposals.is_idle() && self.reads.is_idle() && self.are_limits_taken()
     }
 
-    /// The engine has decided the fate of proposals of earlier generations, and everything up to `commit` is committed.
+    /// Records the generations below which the engine has aborted or forgotten proposals. `commit` is the commit index.
     pub(crate) fn take_limits<M>(&mut self, effects: &Effects<M>, commit: Index) {
         let mut upto = commit;
         if mutated("node/settled-too-early") {
@@ -75,7 +77,7 @@ impl<P, R> Requests<P, R> {
         self.forgotten.raise(effects.forgotten_below(), commit);
     }
 
-    /// The state machine was given everything before entry `next`. What is not among it, and had to be, is retried or ends.
+    /// Records that all entries before `next` are dispatched. Retries or fails the settled proposals that were not among them.
     #[inline]
     pub(crate) fn given_before(&mut self, next: Index) {
         if !self.are_limits_taken() {
@@ -97,11 +99,11 @@ impl<P, R> Requests<P, R> {
         }
     }
 
-    /// The engine reports the outcome of a proposal of this node.
+    /// Handles the outcome that the engine reports for a proposal of this node.
     pub(crate) fn proposal_ended(&mut self, sequence: u64, outcome: Outcome, cx: &Context) {
         match outcome {
             Outcome::Accepted(generation) => self.proposals.accepted(sequence, generation),
-            // A leader that is handing over refuses until its successor leads.
+            // A leader that is transferring leadership rejects proposals until its successor is elected.
             Outcome::Refused(Refusal::NotLeader) => self.retry_later(sequence, cx),
             Outcome::Refused(refusal) => {
                 self.proposals.end(sequence, &Error::Refused { reason: refusal.to_string() });
@@ -111,7 +113,7 @@ impl<P, R> Requests<P, R> {
         }
     }
 
-    /// The engine reports the outcome of a round of reads. If another node asked for it, that one is answered.
+    /// Handles the engine's result for a read round. If another node requested the round, sends the result to that node.
     pub(crate) fn read_ended(&mut self, id: ReadId, index: Result<Index, Refusal>, cx: &mut Context) {
         let index = index.ok();
         if let Some((node, incarnation, id)) = self.reads.ended(cx.now, id, index) {
@@ -119,7 +121,7 @@ impl<P, R> Requests<P, R> {
         }
     }
 
-    /// The leader did not take a proposal of this node, and never will.
+    /// Handles the leader's final rejection of a forwarded proposal.
     pub(crate) fn forward_refused(&mut self, (sequence, reason): (u64, ForwardRefusal), cx: &Context) {
         match reason {
             ForwardRefusal::NotLeader => self.retry_later(sequence, cx),
@@ -131,13 +133,13 @@ impl<P, R> Requests<P, R> {
         }
     }
 
-    /// A proposal of this node was not taken, and is retried after a backoff.
+    /// Schedules the retry of a rejected proposal after a backoff.
     pub(crate) fn retry_later(&mut self, sequence: u64, cx: &Context) {
         self.proposals.not_taken(sequence);
         self.forwarding.pause(cx);
     }
 
-    /// Ends all reads, and the commands that are not under way, with this error.
+    /// Fails all reads, and all commands that are not in flight, with `error`.
     pub(crate) fn fail_queued(&mut self, error: &Error) {
         self.proposals.fail_queued(error);
         self.reads.fail(error);

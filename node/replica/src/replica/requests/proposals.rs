@@ -1,7 +1,7 @@
-//! [`Proposals`]: commands that wait to be proposed, and entries that wait to be applied.
+//! [`Proposals`]: tracks this node's commands from the queue until their entry is applied.
 //!
-//! *Patterns of Distributed Systems*, "Request Waiting List". An entry waits under the [`ProposalId`] that its node gave it, never under
-//! an index: another node's entry may end up at that index.
+//! See *Patterns of Distributed Systems*, "Request Waiting List". A pending entry is keyed by the [`ProposalId`] that its node assigned. An
+//! index would not work as the key, because another node's entry may end up at that index.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use crate::replica::outputs::Tickets;
 use crate::replica::requests::queue::{ProposalBatch, Queue, QueuedCommand};
 use crate::replica::requests::waiting_list::WaitingList;
 
+/// The queued commands, and the batches that are in flight or wait for a retry. `P` is the ticket type.
 #[derive(Debug)]
 pub(crate) struct Proposals<P> {
     identity: Identity,
@@ -21,50 +22,53 @@ pub(crate) struct Proposals<P> {
     entry_bytes_max: usize,
     sequence: u64,
     queue: Queue<P>,
-    /// Bodies of entries that no client waits for, with their deadlines. A newer one of its kind replaces each.
+    /// The deadline and the body of each queued internal proposal. A newer proposal replaces an older proposal of the same kind.
     unawaited: BTreeMap<Unawaited, (Time, Bytes)>,
-    /// Counts batches, in the order in which they take effect.
+    /// The order number of the last batch. Batches must take effect in this order.
     order: u64,
-    /// The order of the newest batch that took effect.
+    /// The order number of the newest batch that took effect.
     newest_taken: u64,
-    /// Batches that certainly did not take effect, by their order. They are retried before anything queued since.
+    /// Batches that certainly did not take effect, by order number. They are retried before any queued command.
     retries: WaitingList<u64, Waiting<P>>,
-    /// Batches under way, by the sequence of their entry.
+    /// Batches in flight, by the sequence number of their entry.
     waiting: WaitingList<u64, Waiting<P>>,
-    /// No batch under way was handed to an older generation. Recomputed only when that is not enough to know: there may be thousands.
+    /// A lower bound on the generations of the batches in flight. It is recomputed only when needed, because there may be thousands.
     oldest: Generation,
-    /// Nothing expires before this.
+    /// A lower bound on all deadlines.
     next_expiry: Time,
-    /// Those that end without an answer from the state machine.
+    /// Proposals that have failed without a response from the state machine.
     pub(crate) failed: Vec<(P, Error)>,
 }
 
-/// What an entry is for that no client waits for, the most urgent first.
+/// The kind of a proposal that no client waits for, in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Unawaited {
-    /// The members agree on a version.
+    /// An agreement on a cluster version.
     Agreement,
-    /// Log time advances.
+    /// A time tick, which advances log time.
     TimeTick,
-    /// The other members compare the digest of this one's state with theirs.
+    /// The digest of this replica's state, for comparison.
     Digest,
 }
 
-/// A batch of commands on its way through the cluster.
+/// A batch of commands that is in flight or waits for a retry.
 #[derive(Debug)]
 struct Waiting<P> {
-    /// Its place among the batches of this node.
+    /// The position of the batch among this node's batches.
     order: u64,
-    /// The generation (term or ballot) whose leader it was handed to.
+    /// The generation (term or ballot) whose leader the batch was sent to.
     generation: Generation,
     what: ProposalBatch<P>,
 }
 
-/// Reasons why the outcome of a proposal is unknown.
+/// Reason for an unknown outcome: the request timed out.
 pub(crate) const TIMED_OUT: &str = "no answer came before the request's deadline";
+/// Reason for an unknown outcome: the leader changed.
 pub(crate) const LEADER_LOST: &str =
     "the leader it was handed to is gone, and its successor may or may not commit it";
+/// Reason for an unknown outcome: a received snapshot may contain the proposal.
 pub(crate) const IN_SNAPSHOT: &str = "the node took over a snapshot that may contain it";
+/// Reason for an unknown outcome: the node stopped.
 pub const NODE_STOPPED: &str = "the node stopped while the request was under way";
 
 impl<P> Proposals<P> {
@@ -92,7 +96,7 @@ impl<P> Proposals<P> {
         self.queue.push(wanted, ticket, deadline);
     }
 
-    /// Queues an entry that no client waits for.
+    /// Queues an internal proposal, which no client waits for.
     pub(crate) fn push_unawaited(&mut self, now: Time, kind: Unawaited, body: Bytes) {
         self.unawaited.insert(kind, (now + self.deadline, body));
     }
@@ -102,31 +106,31 @@ impl<P> Proposals<P> {
         self.queue.shrink_to_fit();
     }
 
-    /// Whether there is nothing to propose.
+    /// Returns whether there is nothing to propose.
     pub(crate) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.retries.is_empty() && self.unawaited.is_empty()
     }
 
-    /// Whether no command is queued and no entry under way.
+    /// Returns whether no command is queued and no entry is in flight.
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty() && self.retries.is_empty() && self.waiting.is_empty()
     }
 
-    /// Whether there is something that can be proposed now. A retry waits while a later batch is under way, because it could end up
-    /// behind it. It does not wait for earlier batches: they may have been lost.
+    /// Returns whether something can be proposed now. A retry waits while a later batch is in flight, because it could be ordered after
+    /// that batch. It does not wait for earlier batches, which may have been lost.
     #[inline]
     pub(crate) fn may_propose(&self) -> bool {
         if self.retries.is_empty() {
             return !self.is_idle();
         }
-        // The batch proposed last is also the latest in the order.
+        // The batch that was proposed last has the highest order number.
         self.waiting
             .last()
             .zip(self.retries.values().next())
             .is_none_or(|(last, first)| last.order < first.order)
     }
 
-    /// Whether a batch is under way that was handed to an earlier generation. Until its fate is known, a later proposal could overtake it.
+    /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known, a later proposal could overtake it.
     pub(crate) fn waits_for_earlier(&mut self, generation: Generation) -> bool {
         let generations = || self.waiting.values().map(|waiting| waiting.generation);
         debug_assert!(generations().all(|it| it >= self.oldest), "the oldest leadership is known");
@@ -136,7 +140,7 @@ impl<P> Proposals<P> {
         self.oldest < generation
     }
 
-    /// The next entry to propose, which counts as under way from now on. `None` if there is nothing.
+    /// Returns the next entry to propose, if any, and marks it as in flight.
     pub(crate) fn next_entry(&mut self, wall: LogTime, generation: Generation) -> Option<Entry> {
         let mut waiting = loop {
             match self.retries.pop_first() {
@@ -175,12 +179,12 @@ impl<P> Proposals<P> {
         Some(ProposalBatch::new(kind, count, body, Vec::new(), deadline))
     }
 
-    /// Whether this incarnation of this node gave the proposal its id.
+    /// Returns whether this incarnation of this node created `proposal`.
     pub(crate) fn are_ours(&self, proposal: ProposalId) -> bool {
         proposal.node == self.identity.node && proposal.incarnation == self.identity.incarnation
     }
 
-    /// The entry of that id is about to be applied. Returns the tickets of its commands.
+    /// Removes the batch of an entry that is about to be applied. Returns the tickets of its commands.
     pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
         let ours = self.are_ours(proposal).then(|| self.waiting.remove(proposal.sequence)).flatten();
         let Some(waiting) = ours else { return Tickets::new(0, Vec::new()) };
@@ -188,7 +192,7 @@ impl<P> Proposals<P> {
         waiting.what.into_tickets()
     }
 
-    /// The leader of that generation accepted the entry.
+    /// Records that the leader of `generation` accepted the entry.
     pub(crate) fn accepted(&mut self, sequence: u64, generation: Generation) {
         if let Some(waiting) = self.waiting.get_mut(sequence) {
             waiting.generation = generation;
@@ -196,28 +200,28 @@ impl<P> Proposals<P> {
         }
     }
 
-    /// The entry was not accepted, and never will be: it is retried.
+    /// Schedules the retry of an entry that was not accepted, and never will be.
     pub(crate) fn not_taken(&mut self, sequence: u64) {
         if let Some(waiting) = self.waiting.remove(sequence) {
             self.retry(waiting);
         }
     }
 
-    /// Nothing that was handed to an earlier generation can take effect any more: it is retried.
+    /// Schedules the retry of all batches from generations below `generation`, which can no longer take effect.
     pub(crate) fn retry_below(&mut self, generation: Generation) {
         for (_, waiting) in self.waiting.take_where(|waiting| waiting.generation < generation) {
             self.retry(waiting);
         }
     }
 
-    /// What was handed to an earlier generation ends with an unknown outcome.
+    /// Fails all batches from generations below `generation` with an unknown outcome.
     pub(crate) fn end_below(&mut self, generation: Generation) {
         self.end_unknown(|waiting| waiting.generation < generation, LEADER_LOST);
     }
 
     fn end_unknown(&mut self, ends: impl Fn(&Waiting<P>) -> bool, reason: &'static str) {
         for (_, waiting) in self.waiting.take_where(ends) {
-            let mut is_retried = false; // it may have happened
+            let mut is_retried = false; // the batch may have taken effect
             is_retried |= mutated("node/unknown-proposed-again") && reason != NODE_STOPPED;
             if is_retried {
                 self.retries.insert(waiting.order, waiting);
@@ -228,7 +232,8 @@ impl<P> Proposals<P> {
         }
     }
 
-    /// Retries a batch that did not take effect. If a later one did, a retry would be out of order, so the clients get an error.
+    /// Schedules the retry of a batch that did not take effect. If a later batch took effect, a retry would reorder them, so the batch
+    /// fails.
     fn retry(&mut self, waiting: Waiting<P>) {
         if waiting.order > self.newest_taken {
             self.retries.insert(waiting.order, waiting);
@@ -242,14 +247,14 @@ impl<P> Proposals<P> {
         self.failed.extend(waiting.what.tickets.into_iter().map(|ticket| (ticket, error.clone())));
     }
 
-    /// A snapshot may contain what was handed to this generation or an earlier one: its outcome is unknown.
+    /// Fails all batches from generations up to `generation` with an unknown outcome, because a snapshot may contain them.
     pub(crate) fn end_covered_by_snapshot(&mut self, generation: Generation) {
         let swallowed = self.waiting.values().filter(|waiting| waiting.generation <= generation);
         self.newest_taken = swallowed.map(|waiting| waiting.order).fold(self.newest_taken, u64::max);
         self.end_unknown(|waiting| waiting.generation <= generation, IN_SNAPSHOT);
     }
 
-    /// Ends the entry of that sequence with this error.
+    /// Fails the entry that has this sequence number with `error`.
     pub(crate) fn end(&mut self, sequence: u64, error: &Error) {
         if let Some(waiting) = self.waiting.remove(sequence) {
             self.failed.extend(waiting.what.tickets.into_iter().map(|ticket| (ticket, error.clone())));
@@ -260,7 +265,7 @@ impl<P> Proposals<P> {
         self.next_expiry
     }
 
-    /// Whether a deadline may have passed.
+    /// Returns whether a deadline may have passed.
     pub(crate) fn has_late(&self, now: Time) -> bool {
         if mutated("node/requests-never-expire") {
             return false;
@@ -268,6 +273,7 @@ impl<P> Proposals<P> {
         now >= self.next_expiry
     }
 
+    /// Fails all commands whose deadline has passed. Commands in flight have an unknown outcome.
     #[cold]
     pub(crate) fn expire(&mut self, now: Time) {
         for waiting in self.waiting.values_mut() {
@@ -281,7 +287,7 @@ impl<P> Proposals<P> {
         self.next_expiry = deadlines.min().unwrap_or(Time::MAX);
     }
 
-    /// Ends what has reached its deadline and is not under way, so certainly did not take effect.
+    /// Fails the commands whose deadline has passed and that are not in flight. They certainly did not take effect.
     #[cold]
     pub(crate) fn expire_unproposed(&mut self, now: Time) {
         let no_leader = Error::NoLeader { waited: self.deadline, removed: None };
@@ -292,14 +298,14 @@ impl<P> Proposals<P> {
         self.queue.take_late(now).for_each(end);
     }
 
-    /// Ends everything that is not under way with this error. None of it took effect.
+    /// Fails all commands that are not in flight with `error`. None of them took effect.
     pub(crate) fn fail_queued(&mut self, error: &Error) {
         let retries = self.retries.take_all().flat_map(|waiting| waiting.what.tickets);
         self.failed.extend(retries.chain(self.queue.take_all()).map(|ticket| (ticket, error.clone())));
         self.unawaited.clear();
     }
 
-    /// Ends the commands that `is_refused` selects, and those that must stay together with one. Commands under way are left alone.
+    /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {
         let mut refused = self.queue.take_where(&is_refused);
         self.retries.values_mut().for_each(|waiting| refused.extend(waiting.what.take_where(&is_refused)));
@@ -307,7 +313,7 @@ impl<P> Proposals<P> {
         self.failed.extend(refused.into_iter().map(|ticket| (ticket, error.clone())));
     }
 
-    /// Ends everything under way with an unknown outcome.
+    /// Fails all batches in flight with an unknown outcome.
     pub(crate) fn fail_waiting(&mut self) {
         self.end_unknown(|_| true, NODE_STOPPED);
     }

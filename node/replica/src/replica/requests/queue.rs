@@ -1,4 +1,4 @@
-//! [`Queue`]: commands that wait to be proposed, and how they are batched into entries.
+//! [`Queue`]: the commands that wait to be proposed, and their batching into entries.
 //!
 //! *Patterns of Distributed Systems*, "Request Batch".
 
@@ -11,10 +11,10 @@ use consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError
 
 use crate::replica::outputs::Tickets;
 
-/// Commands of one entry that arrived this close together share a deadline.
+/// Commands of an entry that arrived within this interval share a deadline.
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// The clients' commands in an entry of this kind, without the operations of their sessions.
+/// Returns the client commands in an entry of `kind`, without their `SessionOp` prefixes.
 pub(crate) fn of_users(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
     commands.filter(move |_| kind.has_commands()).filter_map(move |command| {
         let mut command = command.ok()?;
@@ -32,16 +32,17 @@ pub(crate) struct Queue<P> {
     queued: VecDeque<Queued<P>>,
 }
 
-/// A command, or several, to be proposed.
+/// One or more commands that wait to be proposed.
 #[derive(Debug)]
 pub(crate) enum QueuedCommand {
     Command(Bytes),
-    /// A command behind the operation of its session.
+    /// A session operation with its command.
     InSession(Box<SessionOp>, Bytes),
-    /// So many commands that stay together, encoded as in an entry.
+    /// An atomic batch: the number of commands, and the commands encoded as in an entry.
     Batch(u32, Bytes),
 }
 
+/// A queued command with its ticket and its deadline.
 #[derive(Debug)]
 struct Queued<P> {
     wanted: QueuedCommand,
@@ -49,25 +50,25 @@ struct Queued<P> {
     deadline: Time,
 }
 
-/// What goes into one entry.
+/// The commands of 1 entry, with their tickets and deadlines.
 #[derive(Debug)]
 pub(crate) struct ProposalBatch<P> {
     kind: EntryKind,
     count: u32,
     body: Bytes,
-    /// Tickets of the clients that wait for the commands, without the late ones.
+    /// The tickets of the commands that have not timed out.
     pub(crate) tickets: Vec<P>,
     /// The earliest deadline among the tickets.
     pub(crate) deadline: Time,
-    /// Where later deadlines begin, and which. Empty unless commands gathered for a while.
+    /// The positions at which a later deadline begins, with that deadline. Empty unless the commands arrived at different times.
     younger: VecDeque<(Cut, Time)>,
-    /// The commands before this are late: no client waits for them any more.
+    /// The commands before this position have timed out.
     late: Cut,
-    /// How many commands were late when it was last proposed, and therefore left out.
+    /// Number of commands that had timed out, and so were omitted, when the batch was last proposed.
     left_out: u32,
 }
 
-/// A place between the commands of a batch, by what precedes it.
+/// A position between 2 commands of a batch, given as the tickets, commands and bytes before it.
 #[derive(Clone, Copy, Default, Debug)]
 struct Cut {
     tickets: usize,
@@ -81,14 +82,14 @@ impl<P> ProposalBatch<P> {
         Self { kind, count, body, tickets, deadline, younger, late, left_out: 0 }
     }
 
-    /// The entry to propose: the commands that a client still waits for.
+    /// Returns an entry with the commands that have not timed out.
     pub(crate) fn propose(&mut self, proposal: ProposalId, wall: LogTime) -> Entry {
         self.left_out = self.late.count;
         let body = self.body.slice(self.late.bytes..);
         Entry::new(self.kind, self.count - self.late.count, proposal, wall, body)
     }
 
-    /// Takes out the tickets whose deadline has come while others wait longer. The last group stays: once it is late, the whole batch is.
+    /// Removes the tickets whose deadline has passed, except for those with the last deadline. When that passes, the whole batch times out.
     pub(crate) fn take_late(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         let before = self.late.tickets;
         while self.deadline <= now
@@ -99,7 +100,8 @@ impl<P> ProposalBatch<P> {
         self.tickets.drain(..self.late.tickets - before)
     }
 
-    /// Takes out the commands that `leaves` selects, and returns their tickets. It takes all where some have to stay together.
+    /// Removes the commands that `selects` matches, and returns their tickets. If any command matches in an entry with session requests or
+    /// atomic batches, all commands are removed.
     pub(crate) fn take_where(&mut self, leaves: impl Fn(&[u8]) -> bool) -> Vec<P> {
         if !self.commands().any(|command| leaves(&command)) {
             return Vec::new();
@@ -129,7 +131,7 @@ impl<P> ProposalBatch<P> {
         taken
     }
 
-    /// Whether all of its commands were taken out.
+    /// Returns whether all commands were removed.
     pub(crate) fn is_empty(&self) -> bool {
         self.kind.has_commands() && self.count == 0
     }
@@ -138,7 +140,7 @@ impl<P> ProposalBatch<P> {
         of_users(self.kind, Commands::new(self.count, self.body.clone()))
     }
 
-    /// The tickets for the entry's commands, which are about to be applied.
+    /// Returns the tickets for the entry's commands, which are about to be applied.
     pub(crate) fn into_tickets(self) -> Tickets<P> {
         Tickets::new(self.late.count - self.left_out, self.tickets)
     }
@@ -206,7 +208,7 @@ impl<P> Queue<P> {
         self.queued.is_empty()
     }
 
-    /// Takes out the commands of the next entry: as many as the limits allow, and at least one. A batch counts as one.
+    /// Removes the commands for the next entry: as many as fit into `bytes_max`, and at least 1. An atomic batch is never split.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
         if let Some(alone) = self.lone_batch() {
             return Some(alone);
@@ -239,7 +241,7 @@ impl<P> Queue<P> {
         Some(ProposalBatch { younger, ..ProposalBatch::new(kind, count, body, tickets, deadline) })
     }
 
-    /// How many queued commands fit into an entry of this kind, and their bytes. Operations of sessions come on top.
+    /// Returns the number and the bytes of the queued commands that fit into an entry of `kind`. The bytes exclude session operations.
     fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
         let (mut commands, mut bytes) = (0, 0);
         for next in self.queued.iter().take_while(|next| next.wanted.kind() == kind) {
@@ -252,7 +254,7 @@ impl<P> Queue<P> {
         (commands, bytes)
     }
 
-    /// A batch that is alone in the queue becomes the body of an entry without a copy.
+    /// Turns an atomic batch into the body of an entry without copying it, if nothing else is queued.
     fn lone_batch(&mut self) -> Option<ProposalBatch<P>> {
         let (count, body) = match &self.queued.front()?.wanted {
             QueuedCommand::Batch(count, body) if self.queued.len() == 1 => (*count, body.clone()),
@@ -262,7 +264,7 @@ impl<P> Queue<P> {
         Some(ProposalBatch::new(wanted.kind(), count, body, vec![ticket], deadline))
     }
 
-    /// Takes out the commands whose deadline has come. All have the same timeout, so the first one's comes first.
+    /// Removes the commands whose deadline has passed. All commands have the same timeout, so the queue is sorted by deadline.
     pub(crate) fn take_late(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         std::iter::from_fn(move || {
             self.deadline().filter(|deadline| *deadline <= now)?;
@@ -274,12 +276,12 @@ impl<P> Queue<P> {
         self.queued.shrink_to_fit();
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.queued.front().map(|queued| queued.deadline)
     }
 
-    /// Takes out every command that `leaves` selects; the others keep their order.
+    /// Removes the commands that `selects` matches, and returns their tickets. The other commands keep their order.
     pub(crate) fn take_where(&mut self, leaves: impl Fn(&[u8]) -> bool) -> Vec<P> {
         let mut taken = Vec::new();
         for _ in 0..self.queued.len() {

@@ -1,7 +1,7 @@
-//! [`Reads`]: reads that wait for their index, and then for the state machine to reach it.
+//! [`Reads`]: reads that wait for their read index, and then for the state machine to reach that index.
 //!
-//! A linearizable read asks the leader for its index. All such reads queued at one moment share one round: one question to the leader,
-//! one confirmation by a quorum (Ongaro's thesis, section 6.4). A read has no effect, so a lost round is simply retried.
+//! A linearizable read requests a read index from the leader. All queued reads share a *round*: 1 request to the leader, and 1 confirmation
+//! by a quorum (Ongaro's thesis, section 6.4). A read has no effect, so a lost round is retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,30 +14,31 @@ use crate::replica::pause::Pause;
 use crate::replica::requests::freshness::Freshness;
 use crate::replica::requests::waiting_list::WaitingList;
 
-/// The reads of this node's clients, and those that other nodes ask this one for.
+/// The pending reads of this node's clients, and the rounds that other nodes have requested from this node.
 #[derive(Debug)]
 pub(crate) struct Reads<R> {
     deadline: Duration,
-    /// How long a stale read waits for a leader when the node's state is too old.
+    /// Timeout of a `Stale` read that needs a leader because the local state is too old.
     stale_deadline: Duration,
     retry_after: Duration,
     next_id: u64,
     queue: Vec<QueuedRead<R>>,
-    /// Reads that a lease may answer.
+    /// Queued reads that the leader may serve from its lease.
     leased: Vec<QueuedRead<R>>,
-    /// A round is wanted only to learn how fresh the state is.
+    /// Whether a round is needed only to refresh `freshness`.
     refresh: bool,
     freshness: Freshness,
     rounds: WaitingList<ReadId, Round<R>>,
-    /// Reads whose index is known.
+    /// Reads whose read index is known, by that index.
     answered: BTreeMap<Index, Vec<QueuedRead<R>>>,
-    /// Backoff after a refusal: the leader may not be known yet.
+    /// Backoff after a rejection. The leader may not be known yet.
     pause: Pause,
     next_expiry: Time,
-    /// Those that end without an answer from the state machine.
+    /// Reads that have failed without running.
     pub(crate) failed: Vec<(R, Error)>,
 }
 
+/// A read with its start time and its deadline.
 #[derive(Debug)]
 struct QueuedRead<R> {
     ticket: R,
@@ -45,15 +46,16 @@ struct QueuedRead<R> {
     deadline: Time,
 }
 
+/// A read-index request in flight.
 #[derive(Debug)]
 enum Round<R> {
-    /// This node's, asked of the leader of that generation. Without reads it only serves freshness.
+    /// A round of this node, sent to the leader of `generation`. A round without reads only refreshes `Freshness`.
     Local { reads: Vec<QueuedRead<R>>, lease: bool, generation: Generation, asked: Time, retry_at: Time },
-    /// Another node's.
+    /// A round that another node has requested.
     Remote(Asker),
 }
 
-/// A read of another node: the node, its incarnation, and its own id for the read.
+/// The origin of a remote round: the node, its incarnation, and its own ID for the round.
 pub(crate) type Asker = (NodeId, Incarnation, ReadId);
 
 impl<R> Reads<R> {
@@ -75,7 +77,7 @@ impl<R> Reads<R> {
         }
     }
 
-    /// Takes a read. One that can be answered at once goes straight to `ready`.
+    /// Queues a read. A `Stale` read that can be served at once is appended to `ready`.
     pub(crate) fn push(&mut self, now: Time, level: ReadLevel, ticket: R, ready: &mut Vec<R>) {
         let wait = match level {
             ReadLevel::Stale { max_lag } => {
@@ -100,24 +102,25 @@ impl<R> Reads<R> {
         }
     }
 
-    /// Whether a round is under way that will tell how fresh the state is.
+    /// Returns whether a round is in flight that will refresh `freshness`.
     fn is_asking(&self) -> bool {
         self.rounds.values().any(|round| matches!(round, Round::Local { lease: false, .. }))
     }
 
-    /// Whether no read of this node waits for anything.
+    /// Returns whether no read of this node is pending.
     pub(crate) fn is_empty(&self) -> bool {
         let local = |round: &Round<R>| matches!(round, Round::Local { reads, .. } if !reads.is_empty());
         let queued = !self.queue.is_empty() || !self.leased.is_empty();
         !queued && self.answered.is_empty() && !self.rounds.values().any(local)
     }
 
-    /// Whether no round is under way or wanted, for this node or another.
+    /// Returns whether no round is in flight or needed, for this node or for another node.
     pub(crate) fn is_idle(&self) -> bool {
         self.is_empty() && self.rounds.is_empty() && !self.refresh
     }
 
-    /// Whether there is no read, round or timer, so that no call but for a new read has any effect.
+    /// Returns whether there is no read, round or timer. If so, only [`push`](Self::push) and [`begin_remote`](Self::begin_remote) have any
+    /// effect.
     #[inline]
     pub(crate) fn have_no_work(&self) -> bool {
         let are_none = self.queue.is_empty() && self.leased.is_empty() && self.answered.is_empty();
@@ -128,7 +131,7 @@ impl<R> Reads<R> {
             && self.next_expiry == Time::MAX
     }
 
-    /// Begins a round with everything queued, if there is anything and the backoff is over. Also says whether a lease may answer it.
+    /// Begins a round with the queued reads, if there are any and the backoff has passed. Returns its ID, and whether it is a lease read.
     pub(crate) fn begin(&mut self, now: Time, generation: Generation) -> Option<(ReadId, bool)> {
         let lease = self.queue.is_empty() && !self.refresh;
         if !self.pause.is_over(now) || (lease && self.leased.is_empty()) {
@@ -153,7 +156,8 @@ impl<R> Reads<R> {
         id
     }
 
-    /// The engine ended a round with its index, or refused it. If it was another node's, returns the asker, which must be answered.
+    /// Handles the engine's result for a round. `index` is `None` for a rejection. For a remote round, returns the requester, which needs a
+    /// response.
     pub(crate) fn ended(&mut self, now: Time, id: ReadId, index: Option<Index>) -> Option<Asker> {
         match self.rounds.remove(id)? {
             Round::Remote(asker) => Some(asker),
@@ -164,7 +168,7 @@ impl<R> Reads<R> {
         }
     }
 
-    /// The leader answered a round of this node with its index, or refused it.
+    /// Handles the leader's response to a round of this node. `index` is `None` for a rejection.
     pub(crate) fn answered(&mut self, now: Time, id: ReadId, index: Option<Index>) {
         if self.rounds.get_mut(id).is_some_and(|round| matches!(round, Round::Local { .. }))
             && let Some(local) = self.rounds.remove(id)
@@ -173,7 +177,7 @@ impl<R> Reads<R> {
         }
     }
 
-    /// This node's reads wait for the state machine. If the round was refused, they are queued again and retried after a backoff.
+    /// Completes a local round, whose reads then wait for the state machine. After a rejection, queues the reads again with a backoff.
     fn end_local(&mut self, now: Time, round: Round<R>, index: Option<Index>) {
         let Round::Local { reads, lease, asked, .. } = round else { return };
         let Some(index) = index else {
@@ -192,7 +196,7 @@ impl<R> Reads<R> {
         if lease { self.leased.extend(reads) } else { self.queue.extend(reads) }
     }
 
-    /// Hands out the reads that the state machine can answer once it has applied everything up to `applied`.
+    /// Moves the reads whose read index is at most `applied` to `ready`.
     pub(crate) fn ready(&mut self, applied: Index, ready: &mut Vec<R>) {
         self.freshness.applied(applied);
         while let Some(first) = self.answered.first_entry().filter(|first| *first.key() <= applied) {
@@ -200,7 +204,7 @@ impl<R> Reads<R> {
         }
     }
 
-    /// Queues again the rounds that were asked of another generation, or got no answer for long.
+    /// Queues the reads of a round again if the generation has changed or the round has timed out.
     pub(crate) fn reconsider(&mut self, now: Time, generation: Generation) {
         self.pause.pass(now);
         if self.rounds.is_empty() {
@@ -217,7 +221,7 @@ impl<R> Reads<R> {
         }
     }
 
-    /// The next time at which something is to be done.
+    /// Returns the earliest retry time or read deadline.
     pub(crate) fn next_deadline(&self) -> Time {
         let retry = self.rounds.values().filter_map(|round| match round {
             Round::Local { retry_at, .. } => Some(*retry_at),
@@ -228,6 +232,7 @@ impl<R> Reads<R> {
         retry.chain(paused).min().unwrap_or(Time::MAX).min(self.next_expiry)
     }
 
+    /// Fails the reads whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Time) {
         if now < self.next_expiry {
             return;
@@ -254,7 +259,7 @@ impl<R> Reads<R> {
         self.next_expiry = next;
     }
 
-    /// Ends all reads of this node with this error.
+    /// Fails all reads of this node with `error`.
     pub(crate) fn fail(&mut self, error: &Error) {
         let rounds = self.rounds.take_all().flat_map(|round| match round {
             Round::Local { reads, .. } => reads,
@@ -274,7 +279,7 @@ mod tests {
     const FIRST: Generation = Generation::new(1, NodeId(1));
     const SECOND: Generation = Generation::new(2, NodeId(2));
 
-    /// These reads are queued, and a round has begun with them.
+    /// Returns a `Reads` in which a round with these reads has begun, and the round's ID.
     fn begun(tickets: &[&'static str]) -> (Reads<&'static str>, ReadId) {
         let second = Duration::from_secs(1);
         let mut reads = Reads::new(second * 5, second, second);

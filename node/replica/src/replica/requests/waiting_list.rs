@@ -1,12 +1,13 @@
-//! [`WaitingList`]: what waits for an answer, under the id that the answer will carry.
+//! [`WaitingList`]: pending requests, keyed by the ID that their response carries.
 //!
 //! *Patterns of Distributed Systems*, "Request Waiting List".
 
 use std::collections::BTreeMap;
 
+/// An ordered map that needs no allocation for a single item.
 #[derive(Debug)]
 pub(crate) struct WaitingList<K, V> {
-    /// Comes before all others. Often it is the only one, and then the map allocates nothing.
+    /// The item with the lowest key, or `None` if that item is in `others`.
     first: Option<(K, V)>,
     others: BTreeMap<K, V>,
 }
@@ -60,7 +61,7 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
         self.first.iter_mut().map(|(_, value)| value).chain(self.others.values_mut())
     }
 
-    /// Takes out everything that `leaves` selects, in order.
+    /// Removes and returns the items that `selects` matches, in key order.
     pub(crate) fn take_where(&mut self, leaves: impl Fn(&V) -> bool) -> Vec<(K, V)> {
         let first = self.first.take_if(|(_, value)| leaves(value));
         let names: Vec<K> =

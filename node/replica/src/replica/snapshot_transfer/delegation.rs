@@ -1,8 +1,8 @@
-//! [`Delegations`]: snapshots that followers send on behalf of the leader, to spare its disk and its network.
+//! [`Delegations`]: snapshots that followers send on behalf of the leader, to save the leader's disk and network bandwidth.
 //!
-//! The leader asks one follower, and expects reports of progress. The follower sends its own newest snapshot, as a leader would, if that
-//! reaches as far as the leader's log goes back. The receiver takes pieces from any sender, keeps those of each sender apart, and installs
-//! the first snapshot that is complete. So nothing depends on the follower: if it fails, that only costs time, and then the leader sends.
+//! The leader delegates a transfer to 1 follower, and expects progress reports. The follower sends its own newest snapshot, if that reaches
+//! the start of the leader's log. The receiver accepts chunks from any sender, keeps the senders' chunks separate, and installs the first
+//! complete snapshot. So a failure of the follower costs only time: the leader then sends the snapshot itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,19 +12,22 @@ use consensus_api::{Index, NodeId, Time};
 
 use crate::replica::apply::retention::NOWHERE;
 
+/// The transfers that this leader has delegated.
 #[derive(Debug)]
 pub(crate) struct Delegations {
+    /// Timeout for a progress report.
     patience: Duration,
-    /// By the receiver of the snapshot.
+    /// The delegated transfers, by receiver.
     delegated: BTreeMap<NodeId, Delegated>,
 }
 
+/// A transfer that the follower `by` makes.
 #[derive(Debug)]
 struct Delegated {
     by: NodeId,
-    /// Its snapshot covers the log at least up to here.
+    /// The minimum index of the follower's snapshot.
     least: Index,
-    /// Without a report of progress by then, the leader sends the snapshot itself.
+    /// The deadline for the next progress report. After it, the leader sends the snapshot itself.
     until: Time,
 }
 
@@ -41,12 +44,12 @@ impl Delegations {
         self.delegated.values().map(|delegated| delegated.until).min().unwrap_or(Time::MAX)
     }
 
-    /// Whether a follower was delegated to send a snapshot to this member.
+    /// Returns whether a transfer to the member `to` is delegated.
     pub(crate) fn is_asked(&self, to: NodeId) -> bool {
         self.delegated.contains_key(&to)
     }
 
-    /// Forgets all: this node lost leadership.
+    /// Drops all delegations, because this node has lost leadership.
     pub(crate) fn clear(&mut self) {
         self.delegated.clear();
     }
@@ -56,12 +59,12 @@ impl Delegations {
         self.delegated.insert(to, Delegated { by, least, until });
     }
 
-    /// The first entry that a receiver may need after the snapshot that a follower sends.
+    /// Returns the lowest index that a receiver may need after a delegated snapshot.
     pub(crate) fn needed(&self) -> Index {
         self.delegated.values().map(|delegated| delegated.least.next()).min().unwrap_or(NOWHERE)
     }
 
-    /// The timeout for a follower that was just delegated, or heard from.
+    /// Returns the deadline for a follower's next progress report.
     fn waits_until(&self, now: Time) -> Time {
         if mutated("node/relay-waited-for-without-end") {
             return Time::MAX;
@@ -69,12 +72,12 @@ impl Delegations {
         now + self.patience
     }
 
-    /// How many snapshots this follower was delegated to send.
+    /// Returns the number of transfers that are delegated to the follower `of`.
     pub(crate) fn load(&self, of: NodeId) -> usize {
         self.delegated.values().filter(|delegated| delegated.by == of).count()
     }
 
-    /// That follower reports progress.
+    /// Extends the deadline after a progress report from `by`.
     pub(crate) fn is_alive(&mut self, now: Time, to: NodeId, by: NodeId) {
         let until = self.waits_until(now);
         if let Some(delegated) = self.delegated.get_mut(&to).filter(|delegated| delegated.by == by) {
@@ -82,21 +85,21 @@ impl Delegations {
         }
     }
 
-    /// That follower's part is over. Returns whether it had one.
+    /// Ends the delegation of the transfer to `to`, if it is delegated to `by`. Returns whether it was.
     pub(crate) fn end(&mut self, to: NodeId, by: NodeId) -> bool {
         let mut is_its_part = self.delegated.get(&to).is_some_and(|delegated| delegated.by == by);
         is_its_part |= mutated("node/relay-ended-by-another");
         is_its_part && self.delegated.remove(&to).is_some()
     }
 
-    /// The receiver of a snapshot whose follower has been silent for too long.
+    /// Ends a delegation whose progress report is overdue, and returns its receiver.
     pub(crate) fn take_overdue(&mut self, now: Time) -> Option<NodeId> {
         let to = self.delegated.iter().find(|(_, delegated)| delegated.until <= now).map(|(to, _)| *to)?;
         self.delegated.remove(&to);
         Some(to)
     }
 
-    /// The receivers that this follower was delegated to serve.
+    /// Returns the receivers of the transfers that are delegated to `by`.
     pub(crate) fn asked_of(&self, by: NodeId) -> Vec<NodeId> {
         self.delegated.iter().filter(|(_, delegated)| delegated.by == by).map(|(to, _)| *to).collect()
     }

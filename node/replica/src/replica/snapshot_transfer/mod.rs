@@ -1,4 +1,4 @@
-//! [`SnapshotTransfers`]: how members that are far behind get a snapshot.
+//! [`SnapshotTransfers`]: sends snapshots to members that need compacted entries, and receives snapshots.
 
 pub(crate) mod delegation;
 pub(crate) mod sending;
@@ -13,7 +13,7 @@ use crate::message::peer_message::{PeerMessage, TransferProgress};
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
 
-/// The snapshots that are being sent, by this node or on its behalf.
+/// The snapshot transfers that this node makes or has delegated.
 #[derive(Debug)]
 pub(crate) struct SnapshotTransfers {
     pub(crate) sending: Transfers,
@@ -25,7 +25,7 @@ pub(crate) struct SnapshotTransfers {
 #[derive(Debug)]
 struct OriginWrite {
     seq: WriteSeq,
-    /// The newest piece of a snapshot that waits for the write.
+    /// The newest received chunk, which waits for the write.
     waiting: Option<ChunkWrite>,
 }
 
@@ -38,13 +38,13 @@ impl SnapshotTransfers {
         }
     }
 
-    /// This write stores the cluster ID, and received snapshots wait for it. The snapshot of a backup has no cluster ID, so a node that
-    /// stored only that snapshot would be refused after a crash.
+    /// Makes received snapshots wait for write `seq`, which stores the cluster ID. The snapshot of a backup has no cluster ID, so a node
+    /// that stored only that snapshot would be rejected after a crash.
     pub(crate) fn await_origin(&mut self, seq: WriteSeq) {
         self.origin_write = Some(Box::new(OriginWrite { seq, waiting: None }));
     }
 
-    /// All writes up to `seq` are durable.
+    /// Records that all writes up to `seq` are durable.
     pub(crate) fn durable(&mut self, seq: WriteSeq, commit: Index, cx: &mut Context) {
         if let Some(waiting) =
             self.origin_write.take_if(|write| write.seq <= seq).and_then(|write| write.waiting)
@@ -53,7 +53,7 @@ impl SnapshotTransfers {
         }
     }
 
-    /// A peer sends a piece of a snapshot to this node, whose log is committed up to `commit`.
+    /// Handles a snapshot chunk from a peer. `commit` is this node's commit index.
     pub(crate) fn receive(
         &mut self,
         (from, store): (NodeId, StoreId),
@@ -63,7 +63,7 @@ impl SnapshotTransfers {
     ) {
         let (index, total) = (chunk.mark.index, chunk.total);
         if index <= commit {
-            // Already there: the answer ends the transfer.
+            // This node already has the entries. The acknowledgement ends the transfer.
             cx.send(from, PeerMessage::ChunkTaken { index, offset: total });
         } else if chunk.bytes.is_empty() || chunk.offset >= total {
             cx.note(format!("node {from} sent an invalid piece of a snapshot; it was dropped"));
@@ -78,17 +78,17 @@ impl SnapshotTransfers {
         self.sending.are_none() && self.delegations.are_none()
     }
 
-    /// The first entry that a peer will need after a snapshot under way.
+    /// Returns the lowest index that a peer will need after a snapshot in flight.
     pub(crate) fn needed(&self) -> Index {
         self.sending.needed().min(self.delegations.needed())
     }
 
-    /// This node sends its newest snapshot to a peer.
+    /// Starts sending this node's newest snapshot to `to`.
     pub(crate) fn send(&mut self, to: NodeId, cx: &mut Context) {
         read(self.sending.begin(to), cx);
     }
 
-    /// This node leads, and has a follower send a snapshot that covers the log at least up to there.
+    /// Asks the follower `by` to send a snapshot that reaches at least index `least` to `to`.
     pub(crate) fn delegate(&mut self, to: NodeId, by: NodeId, least: Index, cx: &mut Context) {
         let node = cx.identity.node.0;
         tracing::debug!(node, to = to.0, by = by.0, "a follower is to send a snapshot");
@@ -96,9 +96,9 @@ impl SnapshotTransfers {
         cx.send(by, PeerMessage::SnapshotDelegated { to, least });
     }
 
-    /// A leader asks this node to send its newest snapshot on its behalf, which it can do or not.
+    /// Starts a transfer that `leader` has delegated to this node. Reports a failure instead unless `can` is set.
     pub(crate) fn send_for(&mut self, leader: NodeId, to: NodeId, can: bool, cx: &mut Context) {
-        // The end of a transfer of this node's own is reported to its own engine alone.
+        // The end of a transfer for this node's own engine is reported only to that engine.
         if can && !self.sending.is_sending_itself(to) {
             read(self.sending.begin_for(cx.now, to, leader), cx);
         } else {
@@ -106,7 +106,7 @@ impl SnapshotTransfers {
         }
     }
 
-    /// A follower reports on the snapshot that it was asked to send. Returns how far the log is covered if it has arrived.
+    /// Handles a progress report on a delegated transfer. Returns the snapshot's index if the transfer has completed.
     pub(crate) fn reported(
         &mut self,
         by: NodeId,
@@ -117,19 +117,19 @@ impl SnapshotTransfers {
             TransferProgress::UnderWay => self.delegations.is_alive(cx.now, to, by),
             TransferProgress::Sent(upto) => return self.delegations.end(to, by).then_some(upto),
             TransferProgress::Failed if self.delegations.end(to, by) => self.send_instead(to, cx),
-            TransferProgress::Failed => {} // of an earlier request
+            TransferProgress::Failed => {} // a stale report
         }
         None
     }
 
-    /// The follower does not send the snapshot, so this node does.
+    /// Sends the snapshot from this node, because the follower has failed to.
     fn send_instead(&mut self, to: NodeId, cx: &mut Context) {
         let node = cx.identity.node.0;
         tracing::debug!(node, to = to.0, "no follower sends the snapshot, so the leader does");
         self.send(to, cx);
     }
 
-    /// The transport has lost this follower: this node sends what the follower was to send.
+    /// Takes over the transfers that were delegated to the unreachable follower `by`.
     pub(crate) fn lose_delegate(&mut self, by: NodeId, cx: &mut Context) {
         for to in self.delegations.asked_of(by) {
             self.delegations.end(to, by);
@@ -137,7 +137,7 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Reports progress to the leaders that this node sends for, and takes over from followers that are silent for too long.
+    /// Sends the progress reports that are due, and takes over the transfers whose followers have timed out.
     pub(crate) fn check_delegations(&mut self, cx: &mut Context) {
         while let Some((leader, to)) = self.sending.progress_report_due(cx.now) {
             cx.send(leader, PeerMessage::SnapshotProgress { to, progress: TransferProgress::UnderWay });
@@ -150,7 +150,7 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Has pieces without an answer read again. Returns a peer that does not answer, until there is none.
+    /// Requests the chunks that have timed out again. Returns a peer whose transfer has failed. Call it until it returns `None`.
     pub(crate) fn retry(&mut self, cx: &mut Context) -> Option<NodeId> {
         loop {
             match self.sending.overdue(cx.now)? {
@@ -160,7 +160,7 @@ impl SnapshotTransfers {
         }
     }
 
-    /// The peer has that snapshot up to `offset`. Returns whether that is all of it.
+    /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the transfer is complete.
     pub(crate) fn taken(&mut self, to: NodeId, (index, offset): (Index, u64), cx: &mut Context) -> bool {
         let is_complete = self.sending.is_complete(to, index, offset);
         if !is_complete {
@@ -169,8 +169,8 @@ impl SnapshotTransfers {
         is_complete
     }
 
-    /// A snapshot reached its peer up to that entry or, for `None`, did not. Reports it to the leader that asked for it. Returns whether it
-    /// was this node's own engine.
+    /// Ends the transfer to `to`. `upto` is the snapshot's index, or `None` after a failure. Reports a delegated transfer to its leader.
+    /// Returns whether this node's own engine had requested the transfer.
     pub(crate) fn end(&mut self, to: NodeId, upto: Option<Index>, cx: &mut Context) -> bool {
         let Some(Ended { leader }) = self.sending.end(to, upto) else { return false };
         if let Some(leader) = leader {

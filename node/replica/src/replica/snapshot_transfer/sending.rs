@@ -1,8 +1,8 @@
-//! [`Transfers`]: snapshots on their way to peers that lack entries which the log no longer holds.
+//! [`Transfers`]: the sending side of snapshot transfers.
 //!
-//! Each peer gets one piece at a time: it is read, sent and acknowledged, and only then the next. So a transfer costs one piece of memory,
-//! and a receiver that comes back says where to continue. The timeout of a piece follows the time that pieces take: a transport that is
-//! configured to be slow in this lane is no reason to send them twice.
+//! Each peer gets 1 chunk at a time: a chunk is read, sent and acknowledged before the next chunk is read. So a transfer needs the memory
+//! of 1 chunk, and a receiver that restarts reports where to resume. The timeout adapts to the measured time per chunk, so a rate-limited
+//! lane causes no retransmissions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,52 +13,56 @@ use consensus_api::{Index, NodeId, Time};
 use crate::replica::apply::retention::NOWHERE;
 use crate::replica::outputs::{Chunk, ChunkRead};
 
+/// The outgoing snapshot transfers, by receiver.
 #[derive(Debug)]
 pub(crate) struct Transfers {
+    /// The initial timeout for an acknowledgement.
     retry_after: Duration,
     sending: BTreeMap<NodeId, Sending>,
 }
 
+/// The state of 1 outgoing transfer.
 #[derive(Debug)]
 struct Sending {
-    /// Known once the first piece has been read.
+    /// The index of the snapshot. `None` until the first chunk has been read.
     index: Option<Index>,
     total: u64,
     offset: u64,
     attempts: u32,
-    /// When the piece under way was sent, and the timeout for its answer.
+    /// The time at which the chunk in flight was sent.
     sent_at: Time,
+    /// The current timeout for an acknowledgement.
     patience: Duration,
-    /// When to send the piece under way again; [`Time::MAX`] while it is being read.
+    /// The time at which to resend the chunk in flight. [`Time::MAX`] while the chunk is being read.
     retry_at: Time,
-    /// Since when the transport has reported the peer as unreachable, if it has.
+    /// The time since which the transport has reported the peer as unreachable.
     lost_since: Option<Time>,
     on_behalf_of: Option<OnBehalfOf>,
 }
 
-/// On whose behalf a snapshot is sent.
+/// The leader that has delegated a transfer to this node.
 #[derive(Clone, Copy, Debug)]
 struct OnBehalfOf {
     leader: NodeId,
-    /// When to report progress to it again.
+    /// The time of the next progress report.
     report_at: Time,
 }
 
-/// A transfer that is over.
+/// A transfer that has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ended {
-    /// The leader on whose behalf it was, unless it was this node's own.
+    /// The leader that delegated the transfer. `None` if this node's own engine requested it.
     pub(crate) leader: Option<NodeId>,
 }
 
-/// After so many pieces in a row without an answer the transfer ends. The engine may ask for another.
+/// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may request another transfer.
 const ATTEMPTS_MAX: u32 = 10;
-/// After so many the leader gets no more reports of progress.
+/// Number of consecutive unacknowledged attempts after which progress reports to the leader stop.
 const UNANSWERED_MAX: u32 = 2;
-/// The timeout doubles with each retry, up to so many times the first one.
+/// Upper limit of the timeout, which doubles with each retry, as a multiple of the initial timeout.
 const PATIENCE_FACTOR_MAX: u32 = 16;
-/// A transfer ends if its peer is unreachable for so many times the first timeout, so that its snapshot does not stay open for nothing. If
-/// the peer comes back later, the engine asks for another transfer, and the peer says where to continue.
+/// Time for which a peer may be unreachable before its transfer fails, as a multiple of the initial timeout. This closes the snapshot. If
+/// the peer returns, the engine requests another transfer, and the peer reports where to resume.
 const ABSENCE_FACTOR_MAX: u32 = 8;
 
 impl Transfers {
@@ -66,8 +70,8 @@ impl Transfers {
         Self { retry_after, sending: BTreeMap::new() }
     }
 
-    /// A peer needs a snapshot. Returns the first piece to read, unless a transfer is under way already. That one becomes this node's own,
-    /// even if it was begun on behalf of a leader.
+    /// Starts a transfer for this node's own engine, and returns the first chunk to read. If a transfer to `to` is in flight, returns
+    /// `None`, and that transfer no longer counts as delegated.
     pub(crate) fn begin(&mut self, to: NodeId) -> Option<ChunkRead> {
         if let Some(sending) = self.sending.get_mut(&to) {
             if !mutated("node/relay-not-made-ones-own") {
@@ -84,8 +88,8 @@ impl Transfers {
         Some(ChunkRead { to, index: None, offset: 0 })
     }
 
-    /// A leader asks this node to send a snapshot on its behalf. Returns the first piece to read, unless such a transfer is under way
-    /// already, which then is for this leader.
+    /// Starts a transfer that `leader` has delegated, and returns the first chunk to read. If a transfer to `to` is in flight, returns
+    /// `None`, and that transfer reports to `leader` from now on.
     pub(crate) fn begin_for(&mut self, now: Time, to: NodeId, leader: NodeId) -> Option<ChunkRead> {
         let first = self.begin(to);
         if let Some(sending) = self.sending.get_mut(&to) {
@@ -94,7 +98,8 @@ impl Transfers {
         first
     }
 
-    /// A leader that should get a report of progress, and the peer. None while the peer does not answer: it may answer the leader.
+    /// Returns the leader and the receiver of a transfer whose progress report is due. No report is sent while the receiver does not
+    /// respond, because the leader may be able to reach it.
     pub(crate) fn progress_report_due(&mut self, now: Time) -> Option<(NodeId, NodeId)> {
         let pause = self.retry_after / 2;
         self.sending.iter_mut().find_map(|(to, sending)| {
@@ -104,7 +109,7 @@ impl Transfers {
         })
     }
 
-    /// Whether a transfer of this node's own is under way, and not one on behalf of a leader.
+    /// Returns whether a transfer to `to` is in flight for this node's own engine.
     pub(crate) fn is_sending_itself(&self, to: NodeId) -> bool {
         self.sending.get(&to).is_some_and(|sending| sending.on_behalf_of.is_none())
     }
@@ -113,7 +118,7 @@ impl Transfers {
         self.sending.contains_key(&to)
     }
 
-    /// A piece was read and is sent now. Returns `false` if it is no longer wanted.
+    /// Records that a chunk was read and is being sent. Returns `false` if the chunk is no longer needed.
     pub(crate) fn sent(&mut self, now: Time, to: NodeId, chunk: &Chunk) -> bool {
         let Some(sending) = self.sending.get_mut(&to) else { return false };
         let index = chunk.mark.index;
@@ -127,20 +132,20 @@ impl Transfers {
         true
     }
 
-    /// Whether that offset is the end of the snapshot being sent to this peer.
+    /// Returns whether `offset` is the end of the snapshot that is being sent to `to`.
     pub(crate) fn is_complete(&self, to: NodeId, index: Index, offset: u64) -> bool {
         let sending = self.sending.get(&to);
         sending.is_some_and(|sending| sending.index == Some(index) && sending.total == offset)
     }
 
-    /// The peer has that snapshot up to `offset`. Returns the next piece to read; `None` if that is under way already. Then the answer was
-    /// to a duplicate, and another copy would cause a third.
+    /// Handles an acknowledgement up to `offset`, and returns the next chunk to read. Returns `None` if that chunk is already in flight.
+    /// The acknowledgement then belongs to a duplicate, and sending again would perpetuate the duplication.
     pub(crate) fn taken(&mut self, now: Time, to: NodeId, index: Index, offset: u64) -> Option<ChunkRead> {
         let sending = self.sending.get_mut(&to).filter(|sending| sending.index == Some(index))?;
         if sending.retry_at == Time::MAX || offset == sending.offset {
             return None;
         }
-        // Only for a piece that was sent once is it known which copy was answered (Karn and Partridge 1987).
+        // Measure only chunks that were sent once, because otherwise it is unknown which copy was acknowledged (Karn and Partridge 1987).
         if sending.attempts == 0 {
             let usual = now.since(sending.sent_at) * 2;
             sending.patience = usual.clamp(self.retry_after, self.retry_after * PATIENCE_FACTOR_MAX);
@@ -148,12 +153,12 @@ impl Transfers {
         sending.attempts = if offset > sending.offset { 0 } else { sending.attempts + 1 };
         sending.offset = offset;
         sending.retry_at = Time::MAX;
-        // Some transports report only losses, so a peer that answers is reachable.
+        // Some transports report only lost connections, so an acknowledgement marks the peer as reachable.
         sending.lost_since = None;
         Some(ChunkRead { to, index: sending.index, offset })
     }
 
-    /// Ends a transfer, if there is one of that snapshot.
+    /// Ends the transfer to `to`. If `index` is given, it must match the transfer's snapshot.
     pub(crate) fn end(&mut self, to: NodeId, index: Option<Index>) -> Option<Ended> {
         let sending = self.sending.get(&to).filter(|sending| index.is_none() || sending.index == index)?;
         let leader = sending.on_behalf_of.map(|it| it.leader);
@@ -161,19 +166,19 @@ impl Transfers {
         Some(Ended { leader })
     }
 
-    /// The transport reports that a peer is unreachable, or reachable again.
+    /// Records whether the transport can reach `to`.
     pub(crate) fn is_within_reach(&mut self, now: Time, to: NodeId, is_within_reach: bool) {
         if let Some(sending) = self.sending.get_mut(&to) {
             sending.lost_since = (!is_within_reach).then(|| sending.lost_since.unwrap_or(now));
         }
     }
 
-    /// Ends all transfers of this node's own: it lost leadership.
+    /// Ends all transfers for this node's own engine, because the node has lost leadership.
     pub(crate) fn clear(&mut self) {
         self.sending.retain(|_, sending| sending.on_behalf_of.is_some());
     }
 
-    /// The first entry that a peer will need after its snapshot. Which snapshot that is, is known once a piece of it has been read.
+    /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first chunk is not read yet needs index 1.
     pub(crate) fn needed(&self) -> Index {
         let after = self.sending.values().map(|sending| sending.index.unwrap_or_default().next());
         after.min().unwrap_or(NOWHERE)
@@ -194,7 +199,8 @@ impl Transfers {
         sending.lost_since.map_or(Time::MAX, |since| since + self.retry_after * ABSENCE_FACTOR_MAX)
     }
 
-    /// A piece without an answer, to be read again. After too many of them, or too long an absence, the peer whose transfer has to end.
+    /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a peer whose transfer must fail, after too
+    /// many attempts or too long without a connection.
     pub(crate) fn overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
         if let Some((to, _)) = self.sending.iter().find(|(_, sending)| self.given_up_at(sending) <= now) {
             return Some(Err(*to));
@@ -227,7 +233,7 @@ mod tests {
         Chunk { mark, total: TOTAL, offset, bytes: Bytes::from_static(b"x") }
     }
 
-    /// A transfer whose first piece is sent.
+    /// Returns a transfer whose first chunk has been sent.
     fn begun() -> Transfers {
         let mut transfers = Transfers::new(RETRY_AFTER);
         let first = transfers.begin(PEER).expect("it is new");
@@ -235,7 +241,7 @@ mod tests {
         transfers
     }
 
-    /// Sends a snapshot of eight pieces over a lane that takes `piece_takes` for each. Returns how many were sent, and when it ended.
+    /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the number of chunks sent, and the end time.
     fn send(piece_takes: Duration) -> (u64, Time) {
         let mut transfers = Transfers::new(RETRY_AFTER);
         let (mut now, mut free_at, mut sent) = (Time::ZERO, Time::ZERO, 0);
@@ -269,7 +275,7 @@ mod tests {
         assert_eq!(send(RETRY_AFTER * 9 / 10).0, TOTAL);
     }
 
-    /// As with a rate of 64 KiB a second: a piece of 1 MiB takes 16 s.
+    /// At a rate limit of 64 KiB per second, a chunk of 1 MiB takes 16 s.
     #[test]
     fn a_slow_lane_is_sent_few_pieces_twice() {
         let (sent, ended) = send(Duration::from_secs(16));
@@ -307,7 +313,7 @@ mod tests {
         assert_eq!(ended, (PEER, Time(3) + RETRY_AFTER * ABSENCE_FACTOR_MAX));
     }
 
-    /// Not every transport reports that a peer is back.
+    /// Some transports do not report that a peer is reachable again.
     #[test]
     fn a_peer_that_was_gone_and_answers_is_not_given_up() {
         let mut transfers = begun();
@@ -316,7 +322,7 @@ mod tests {
         assert_eq!(transfers.next_deadline(), Time::MAX, "it is being read");
     }
 
-    /// A node that sent for a leader and is elected itself has an engine of its own that waits for the end.
+    /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the transfer.
     #[test]
     fn a_transfer_on_behalf_of_a_leader_becomes_ones_own() {
         let mut transfers = Transfers::new(RETRY_AFTER);

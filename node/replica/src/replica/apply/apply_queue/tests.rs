@@ -1,4 +1,4 @@
-//! When the state machine gets entries, when a snapshot is due, and what is kept behind it.
+//! Tests of [`ApplyQueue`]: flow control, the snapshot schedule and log retention.
 
 use super::*;
 use crate::replica::apply::retention::NOWHERE;

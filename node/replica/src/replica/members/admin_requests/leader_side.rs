@@ -1,4 +1,4 @@
-//! How a leader handles admin requests, its own and those handed to it.
+//! The leader's handling of admin requests, both local and forwarded.
 
 use consensus_api::{Membership, Outcome, ProposalId, Refusal};
 
@@ -8,8 +8,8 @@ use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::admin_dedup::RequestState;
 
-/// One entry holds all members and their addresses, during a change both the old and the new ones, and so does the header of every
-/// piece of a snapshot. A change that does not fit into one frame is refused at once.
+/// Returns an error message if a membership change does not fit into a frame. A single entry holds the old and the new members with their
+/// addresses, and so does the header of every snapshot chunk.
 pub(crate) fn too_long(current: &Membership, next: &Membership, cx: &Context) -> Option<String> {
     let bytes = current.encode().len() + next.encode().len();
     let bytes_max = cx.options.entry_bytes_max.max(cx.options.command_bytes_max);
@@ -21,7 +21,7 @@ pub(crate) fn too_long(current: &Membership, next: &Membership, cx: &Context) ->
 }
 
 impl<O> Members<O> {
-    /// Whether an admin request that another node hands to this one is new. If it was taken before and has its outcome, repeats that.
+    /// Returns whether a forwarded admin request is new. For a duplicate that has an outcome, sends the outcome again.
     pub(crate) fn is_new_request(
         &mut self,
         request: ProposalId,
@@ -38,7 +38,7 @@ impl<O> Members<O> {
         }
     }
 
-    /// The engine reports the outcome of an admin request.
+    /// Handles the outcome that the engine reports for an admin request.
     pub(crate) fn change_ended(
         &mut self,
         request: ProposalId,
@@ -56,7 +56,7 @@ impl<O> Members<O> {
         self.end_request(request, outcome, in_force, cx);
     }
 
-    /// An admin request has its outcome, which goes to the node that it came from.
+    /// Delivers the outcome of an admin request to the node that made the request.
     pub(crate) fn end_request(
         &mut self,
         request: ProposalId,

@@ -14,10 +14,10 @@ use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::context::Context;
 use crate::replica::members::names;
 
-/// The most checks in progress. Further requests are retried by their senders.
+/// Maximum number of checks in progress. Further requests are retried by their senders.
 const CHECKS_MAX: usize = 64;
-/// How long a learner may take to respond, in multiples of `election_timeout_max`. The learner may still be starting, so it gets as much
-/// time as the engines give it during catch-up.
+/// Timeout for a learner's response, in multiples of `election_timeout_max`. The learner may still be starting, so it gets as much time as
+/// the engines give it during catch-up.
 const LEARNER_TIMEOUTS: u32 = 5;
 
 /// The admin requests that wait for responses from their new voters.
@@ -33,7 +33,7 @@ pub(crate) struct QuorumChecks {
 pub(crate) struct QuorumCheck {
     pub(crate) id: ProposalId,
     pub(crate) request: AdminRequest,
-    /// The generation in which this node took the request.
+    /// The generation in which this node accepted the request.
     pub(crate) generation: Generation,
     arrived: Time,
     /// Queries up to this time may have been sent before the request arrived.
@@ -115,7 +115,8 @@ impl QuorumChecks {
 }
 
 impl QuorumCheck {
-    /// The new voters that have not responded. A node that is no member yet needs no probe: it votes only after it has caught up.
+    /// Returns the new voters that have not responded. A node that is not a member yet needs no probe, because it votes only after it has
+    /// caught up.
     fn outstanding(&self, current: &Membership, next: &Membership, leader: NodeId) -> Vec<NodeId> {
         let is_outstanding =
             |voter: &NodeId| *voter != leader && current.contains(*voter) && !self.responded.contains(voter);
@@ -158,7 +159,7 @@ impl QuorumCheck {
     }
 }
 
-/// How many of the new voters must be reachable. A configured commit quorum does not shrink with the cluster.
+/// Returns the number of new voters that must be reachable. A configured commit quorum does not shrink with the cluster.
 fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     let configured = engine.commit_quorum();
     let exceeds_majority = configured > majority(engine.membership().voters().len());

@@ -1,8 +1,8 @@
-//! [`Beginning`]: the initial members agree on the state and on the ID that their cluster begins with.
+//! [`BootstrapDecision`]: the initial members agree on the initial state and the ID of their cluster.
 //!
-//! Each answer has the sender's initial state. A member is *ready* once all others have answered with the same state. It derives the
-//! cluster's origin once all others are ready too. Without that second round, a member could begin without an ID because of an old answer
-//! of a peer that has been upgraded since, while a third member begins with an ID.
+//! Each response carries the sender's initial state. A member is *ready* once all others have responded with the same state. It derives the
+//! cluster's origin once all others are ready too. Without that second round, a member could start without an ID because of a stale
+//! response from a peer that has since been upgraded, while a third member starts with an ID.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Identity, Membership, NodeId};
@@ -12,7 +12,7 @@ use crate::message::hello::Hello;
 use crate::origin::Origin;
 use crate::replica::members::bootstrap::Bootstrap;
 
-/// How a cluster begins.
+/// The result of a bootstrap.
 #[derive(Clone, Debug)]
 pub(crate) struct Beginning {
     /// The initial members with their stores.
@@ -26,7 +26,7 @@ impl<O: Clone> Bootstrap<O> {
         self.met.values().map(|met| met.hello.as_ref())
     }
 
-    /// The initial members that have another state than this node. `checksum` is that of this node's state.
+    /// Returns the initial members whose initial state differs from this node's state. `checksum` is the checksum of this node's state.
     pub(super) fn with_other_state(&self, checksum: Option<GivenState>) -> Vec<NodeId> {
         if mutated("node/any-initial-state") {
             return Vec::new();
@@ -40,18 +40,18 @@ impl<O: Clone> Bootstrap<O> {
         answers.filter(differs).map(|(member, _)| member).collect()
     }
 
-    /// Whether all members that have answered are bootstrapping too, and know cluster IDs.
+    /// Returns whether all members that have responded are also bootstrapping, and support cluster IDs.
     pub(super) fn all_know_cluster_ids(&self) -> bool {
         self.hellos().all(|hello| hello.is_some_and(|hello| hello.initial.is_some()))
     }
 
-    /// The members that have answered, and have not reported that they are ready.
+    /// Returns the members that have responded but are not ready.
     pub(super) fn unready(&self) -> impl Iterator<Item = NodeId> {
         let is_unready = |hello: Hello| hello.initial.is_some() && !hello.is_ready;
         self.met.iter().filter(move |(_, met)| met.hello.is_some_and(is_unready)).map(|(member, _)| *member)
     }
 
-    /// A member that has reported that it is ready.
+    /// Returns any member that has reported that it is ready.
     pub(super) fn ready_member(&self) -> Option<NodeId> {
         self.met
             .iter()
@@ -59,7 +59,7 @@ impl<O: Clone> Bootstrap<O> {
             .map(|(member, _)| *member)
     }
 
-    /// How the cluster begins, if that is decided. All of `members` have answered, with the same state.
+    /// Returns the decision, if it can be made. All of `members` must have responded with the same state.
     pub(super) fn beginning(&self, identity: &Identity, members: Membership) -> Option<Beginning> {
         let origin = match self.hellos().find_map(|hello| hello?.origin) {
             Some(origin) => Some(Origin { initial: origin.initial.map(|_| self.state), ..origin }),

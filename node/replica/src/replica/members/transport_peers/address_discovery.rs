@@ -1,9 +1,9 @@
-//! [`AddressDiscovery`]: how a node that was given too few addresses learns the others from a member.
+//! [`AddressDiscovery`]: a node that lacks peer addresses requests them from the members that it can reach.
 //!
-//! The log lists the members' addresses, but a new node has no log yet. If it was given one member, it cannot dial the others, and refuses
-//! their connections. So it asks the members that it reaches. A member without a leader for long does the same: others may have been added
-//! or moved while it was away. Members of the first release could not read the question. So each is first asked for its version. They drop
-//! that, and are not asked further.
+//! The log lists the members' addresses, but a new node has no log yet. If it was given only 1 member, it cannot dial the others, and
+//! rejects their connections. So it queries the members that it reaches. A member that has had no leader for a while does the same, because
+//! members may have been added or moved while it was offline. Release 0.1.0 cannot decode the query. So each peer is first asked for its
+//! version. An old peer drops that request, and is not queried further.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,19 @@ use crate::replica::members::transport_peers::TransportPeers;
 use crate::replica::members::versions::Versions;
 use crate::replica::outputs::Action;
 
+/// The known peer addresses, and the timers for requesting more.
 #[derive(Debug)]
 pub(crate) struct AddressDiscovery {
     /// The addresses that the transport uses or tries.
     known: BTreeMap<NodeId, String>,
-    /// The nodes that can be asked.
+    /// The peers with an open connection.
     within_reach: Vec<NodeId>,
-    /// Since when this node has no leader.
+    /// The time since which this node has had no leader.
     leaderless_since: Option<Time>,
-    /// No question is sent before.
+    /// The earliest time of the next query.
     ask_at: Time,
-    /// The next deadline.
     look_at: Time,
-    /// Connections have changed, which `AddressRecords` has yet to take into account.
+    /// Whether connections have changed since `AddressRecords` was last updated.
     pub(crate) is_news: bool,
 }
 
@@ -48,60 +48,60 @@ impl AddressDiscovery {
         self.look_at
     }
 
-    /// A node became reachable, and can be asked.
+    /// Allows a query at once, because a peer became reachable.
     pub(crate) const fn ask(&mut self, now: Time) {
         self.ask_at = now;
         self.is_news = true;
     }
 
-    /// Whether the transport uses addresses.
+    /// Returns whether the transport uses addresses.
     pub(crate) fn has_addresses(&self) -> bool {
         !self.known.is_empty()
     }
 
-    /// The nodes that are connected.
+    /// Returns the connected peers.
     pub(crate) fn reached(&self) -> impl Iterator<Item = NodeId> {
         self.within_reach.iter().copied()
     }
 
-    /// The address at which that member is connected.
+    /// Returns the address at which `node` is connected.
     pub(crate) fn found(&self, node: NodeId) -> Option<&str> {
         self.known.get(&node).filter(|_| self.within_reach.contains(&node)).map(String::as_str)
     }
 
-    /// Whether it has nothing to ask for as long as this node has a leader.
+    /// Returns whether no query is needed while this node has a leader.
     pub(crate) fn is_steady(&self, members: &Membership, cx: &Context) -> bool {
         let has_all = || self.leaderless_since.is_none() && !self.lacks_any(members, cx.identity.node);
         !self.is_news && (self.within_reach.is_empty() || has_all())
     }
 
-    /// Whether this node knows no member, or no address of another one.
+    /// Returns whether the membership is empty, or the address of another member is unknown.
     fn lacks_any(&self, members: &Membership, me: NodeId) -> bool {
         members.members().next().is_none()
             || members.members().any(|node| node != me && self.lacks(members, node))
     }
 
-    /// Whether this node knows no address of that member.
+    /// Returns whether the address of `node` is unknown.
     fn lacks(&self, members: &Membership, node: NodeId) -> bool {
         members.address(node).is_none() && !self.known.contains_key(&node)
     }
 }
 
 impl AddressDiscovery {
-    /// The transport's connections to the other nodes have changed.
+    /// Records the transport's current connections.
     pub(crate) fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
         let found = || connections.iter().filter(|connection| !connection.address.is_empty());
         self.known = found().map(|found| (found.peer, found.address.to_string())).collect();
         let open = found().filter(|found| found.reach == ConnectionState::Open).map(|found| found.peer);
         let before = std::mem::replace(&mut self.within_reach, open.collect());
-        // A node that is back may be another incarnation, elsewhere.
+        // A peer that reconnects may be a new incarnation at a new address.
         self.is_news = true;
         if self.within_reach.iter().any(|peer| !before.contains(peer)) {
             self.ask(now);
         }
     }
 
-    /// Asks for the others' addresses, if this node may not know them all.
+    /// Requests the members' addresses from the connected peers, if this node may lack some.
     pub(crate) fn discover(&mut self, members: &Membership, versions: &Versions, cx: &mut Context) {
         let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
         self.look_at = Time::MAX;
@@ -128,21 +128,21 @@ impl AddressDiscovery {
 }
 
 impl TransportPeers {
-    /// Another node asks for the members' addresses.
+    /// Responds to a request for the members' addresses.
     pub(crate) fn send_addresses(&self, to: NodeId, members: &Membership, cx: &mut Context) {
         let known = &self.discovery.known;
         let found = members.members().filter_map(|node| Some((node, known.get(&node)?)));
-        // The address at which a member answers today is newer than what the log says.
+        // The address of a live connection is more recent than the address in the log.
         let members = found.fold(on_any_disk(members), |members, (node, address)| {
             members.clone().with_address(node, address).unwrap_or(members)
         });
-        // Of itself this node reports only the address that it was given.
+        // For itself, this node reports only its advertised address.
         let own = self.records.own.as_deref().unwrap_or_default();
         let members = members.clone().with_address(cx.identity.node, own).unwrap_or(members);
         cx.send(to, PeerMessage::Members(members));
     }
 
-    /// A member reports the others' addresses. Those that this node has no address for are dialled there.
+    /// Handles the addresses that `from` reports. The transport dials each reported node whose address was unknown.
     pub(crate) fn hear(&mut self, from: NodeId, told: &Membership, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
         self.records.hear(from, me, told);

@@ -1,13 +1,13 @@
-//! [`AddressRecords`]: how the addresses that members were started with get into the log.
+//! [`AddressRecords`]: the leader records the addresses that members were started with in the log.
 //!
-//! An operator gives the addresses of members that are added or moved. Those of the initial members were given to each member at its start;
-//! after all machines have moved, that may be true of all. What the log records is known to all members, also to those that are given
-//! nothing. So the leader records an address if the member reports it itself and is reached there at that moment. The leader's own must be
-//! reported by another member. Members of the first release get nothing new: while one of them votes, nothing is recorded.
+//! An operator supplies the address of a member that is added or moved. The initial members' addresses come only from each node's startup
+//! configuration. After a move of all machines, the same holds for every member. An address in the log reaches all members, even those that
+//! are started without addresses. So the leader records an address if the member reports that address itself, and is currently connected
+//! there. The leader's own address must be confirmed by another member. Nothing is recorded while a voter runs release 0.1.0.
 //!
-//! An operator's announcement counts for more than where a member happens to be: a move may be announced first, and the member restarted
-//! any number of times before it moves. Until then the log keeps the former address ([`Membership::moves_from`]), and it is no news that
-//! the member is still there.
+//! An address that an operator announces takes precedence over a member's current address. A move may be announced first, and the member
+//! may restart several times before it moves. Until then the log also keeps the former address ([`Membership::moves_from`]), and a member
+//! that is still there causes no change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,34 +19,35 @@ use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::transport_peers::TransportPeers;
 
+/// The leader's state for collecting and recording the members' addresses.
 #[derive(Debug)]
 pub(crate) struct AddressRecords {
-    /// This node's.
+    /// This node's advertised address.
     pub(crate) own: Option<String>,
-    /// What members have reported since they became reachable.
+    /// The report of each member since it last became reachable.
     reports: BTreeMap<NodeId, AddressReport>,
-    /// Since when members have been asked for their version without an answer. Those of the first release never answer.
+    /// For each member, the time since which a version request has had no response. Release 0.1.0 never responds.
     unanswered: BTreeMap<NodeId, Time>,
-    /// Addresses that an operator has announced, as long as the log cannot record moves.
+    /// Addresses that an operator has announced while the log cannot record moves.
     announced: BTreeMap<NodeId, String>,
-    /// The generation that this node leads; zero while it leads none.
+    /// The generation that this node leads, or zero if it is not the leader.
     generation: Generation,
-    /// An entry with addresses is under way.
+    /// Whether an entry with addresses is in flight.
     is_writing: bool,
-    /// Leadership is handed over after that entry.
+    /// Whether a leadership transfer waits for that entry.
     hands_over: bool,
     ask_at: Time,
-    /// Timeout for an answer. It grows each time, because some never come.
+    /// Timeout for responses. It doubles with each round, because some members never respond.
     wait: Duration,
-    /// The next deadline.
     look_at: Time,
 }
 
+/// The addresses that a member has reported.
 #[derive(Debug)]
 struct AddressReport {
-    /// Its own address.
+    /// The member's advertised address.
     own: Option<String>,
-    /// The address at which it finds this node.
+    /// The address at which the member reaches this node.
     finds_us_at: Option<String>,
 }
 
@@ -70,42 +71,42 @@ impl AddressRecords {
         self.look_at
     }
 
-    /// Whether it has taken note of who leads, and no handover waits for it.
+    /// Returns whether the recorded leadership is current, and no leadership transfer is deferred.
     pub(crate) fn is_steady(&self, cx: &Context) -> bool {
         self.generation == if cx.leads() { cx.standing.generation } else { Generation::ZERO }
             && !self.hands_over
     }
 
-    /// The members or their addresses have changed.
+    /// Discards all reports and queries again, because the members or their addresses have changed.
     pub(crate) fn look_again(&mut self, now: Time) {
         self.reports.clear();
         self.ask_anew(now);
     }
 
-    /// A member became unreachable: when it is back it may report something else.
+    /// Discards the report of a member that became unreachable. It may have another address when it reconnects.
     pub(crate) fn lose(&mut self, peer: NodeId) {
         self.reports.remove(&peer);
     }
 
-    /// A member has reported its version.
+    /// Records that `peer` has responded to a version request.
     pub(crate) fn version_received(&mut self, peer: NodeId) {
         self.unanswered.remove(&peer);
     }
 
-    /// Asks at once, because something has changed.
+    /// Schedules an immediate query, if this node is the leader.
     fn ask_anew(&mut self, now: Time) {
         if self.generation != Generation::ZERO {
             (self.ask_at, self.wait, self.look_at) = (now, Duration::ZERO, now);
         }
     }
 
-    /// Whether leadership cannot be handed over yet, because an entry with addresses is under way. The handover then follows by itself.
+    /// Defers a leadership transfer if an entry with addresses is in flight. Returns whether the transfer was deferred.
     pub(crate) const fn delays_handing_over(&mut self) -> bool {
         self.hands_over = self.is_writing;
         self.hands_over
     }
 
-    /// A member reports its own address and those of others, this node's among them.
+    /// Records the addresses that `from` reports for itself and for this node.
     pub(crate) fn hear(&mut self, from: NodeId, me: NodeId, members: &Membership) {
         if self.generation != Generation::ZERO && members.contains(me) {
             let address = |node| members.address(node).map(str::to_owned);
@@ -116,7 +117,7 @@ impl AddressRecords {
 }
 
 impl AddressRecords {
-    /// Takes note of whether this node leads, and whether connections have changed.
+    /// Updates the leadership. `leads` is the generation that this node leads. Queries again if connections have changed.
     pub(crate) fn follow(&mut self, now: Time, leads: Option<Generation>, has_news: bool) {
         let generation = leads.unwrap_or_default();
         if self.generation != generation {
@@ -128,14 +129,14 @@ impl AddressRecords {
         }
     }
 
-    /// Whether leadership is handed over now: it was to be, and the entry with addresses has its outcome.
+    /// Returns `true` once when a deferred leadership transfer can proceed.
     pub(crate) const fn resumes_handing_over(&mut self) -> bool {
         let does = self.hands_over && !self.is_writing;
         self.hands_over &= !does;
         does
     }
 
-    /// The entry with addresses has its outcome.
+    /// Handles the outcome of the entry with addresses.
     pub(crate) fn recorded(&mut self, outcome: &AdminOutcome, cx: &Context) {
         let timing = cx.options.timing();
         self.is_writing = false;
@@ -150,7 +151,7 @@ impl AddressRecords {
 }
 
 impl<O> Members<O> {
-    /// The members with addresses that the log lacks or has wrong, if this node is to record them now.
+    /// Returns the membership with corrected addresses, if this leader should propose it now.
     pub(crate) fn addresses_to_record(
         &mut self,
         in_force: &Membership,
@@ -158,10 +159,10 @@ impl<O> Members<O> {
     ) -> Option<Membership> {
         let records = &mut self.peers.records;
         if cx.now < records.look_at {
-            return None; // nearly always
+            return None; // the common case
         }
         records.look_at = Time::MAX;
-        // During a change of members this waits until that is over.
+        // Wait until a membership change has completed.
         if records.is_writing || self.ask_for_addresses(in_force, cx) || in_force.is_joint() {
             return None;
         }
@@ -178,7 +179,8 @@ impl<O> Members<O> {
         Some(described)
     }
 
-    /// Asks members for what is missing. Returns whether to wait for an answer: not for long, because some never come.
+    /// Queries the members whose reports are missing. Returns whether to wait for the responses. The wait is short, because some members
+    /// never respond.
     fn ask_for_addresses(&mut self, in_force: &Membership, cx: &mut Context) -> bool {
         let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
         let (discovery, versions, records) = (&self.peers.discovery, &self.versions, &mut self.peers.records);
@@ -208,7 +210,7 @@ impl<O> Members<O> {
         records.wait <= patience && open.iter().any(|peer| in_force.is_voter(*peer))
     }
 
-    /// The address of a member, if the log does not have it yet.
+    /// Returns the address to record for `node`, if the log needs an update.
     fn new_address(&self, node: NodeId, in_force: &Membership, cx: &Context) -> Option<&str> {
         let (me, records) = (cx.identity.node, &self.peers.records);
         let found = if node == me {
@@ -219,7 +221,7 @@ impl<O> Members<O> {
         };
         let (found, former) = (found?, in_force.moves_from(node));
         if in_force.address(node) == Some(found) {
-            return former.map(|_| found); // it has moved, as was announced
+            return former.map(|_| found); // the announced move has happened
         }
         let says = node == me || records.reports.get(&node)?.own.as_deref() == Some(found);
         let is_announced =
@@ -232,14 +234,14 @@ impl<O> Members<O> {
 }
 
 impl TransportPeers {
-    /// The members that an operator asks for, with the former addresses of those that are to move.
+    /// Returns the membership `target` that an operator requests, with the former address of each member that is about to move.
     pub(crate) fn with_moves(&mut self, target: Membership, before: &Membership, cx: &Context) -> Membership {
         if !self.discovery.has_addresses() {
             return target;
         }
         let (records, patience) = (&mut self.records, cx.options.election_timeout_max);
         let is_old = |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + patience <= cx.now;
-        // Members of the first release would dial a member in vain until it has moved.
+        // Members of release 0.1.0 would dial the new address in vain until the member has moved.
         if records.unanswered.iter().any(is_old) {
             let new = target.members().filter(|node| target.address(*node) != before.address(*node));
             records.announced.extend(new.filter_map(|node| Some((node, target.address(node)?.to_owned()))));
@@ -260,7 +262,7 @@ impl TransportPeers {
         })
     }
 
-    /// The current address of a member that is about to leave the one in the log; empty if unknown.
+    /// Returns the current address of a member that is about to move, or an empty string if it is unknown.
     fn current_address<'a>(&'a self, node: NodeId, logged: &'a Membership, cx: &Context) -> &'a str {
         let own = self.records.own.as_deref().filter(|_| node == cx.identity.node);
         let found = own.or_else(|| self.discovery.found(node));
@@ -268,12 +270,12 @@ impl TransportPeers {
     }
 }
 
-/// These members with the new addresses; `None` if nothing changes. An address that another member has is left out.
+/// Returns `members` with the `new` addresses, or `None` if nothing changes. Skips an address that another member has.
 fn described(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
     let set =
         |to: &Membership, (node, address): &(NodeId, &str)| to.clone().with_address(*node, address).ok();
     let all = new.iter().try_fold(members.clone(), |described, one| set(&described, one));
-    // Members may have swapped addresses.
+    // Try all addresses at once first, because members may have swapped addresses.
     let all = all.filter(|all| check_addresses(all, members).is_ok());
     let each = || {
         new.iter().fold(members.clone(), |described, one| {

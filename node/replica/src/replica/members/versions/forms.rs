@@ -1,15 +1,16 @@
-//! [`Forms`]: whether members can read each other's commands, as far as their programs tell.
+//! [`CommandSchemas`]: checks that members can decode each other's commands, by comparing their command schemas.
 //!
-//! A state machine that states a version is upgraded by it: see [`ClusterVersion`](crate::ClusterVersion). Many state none, and a command
-//! that others cannot read stops them at it for good. So members tell each other the form of their commands, and a member whose commands
-//! others cannot read refuses them. Only members of one machine version are compared, because another version may well have other commands.
+//! A state machine that declares a version is upgraded through [`ClusterVersion`](crate::ClusterVersion). Many declare none, and a
+//! committed command that a member cannot decode stops that member permanently. So members exchange their command schemas, and a node
+//! rejects its own clients' commands if other members cannot decode them. Only members with the same state machine version are compared.
 //!
-//! * A program that knows more **variants** of an enum than another member's may use those that both know.
-//! * If what both know differs, the larger camp continues. If both are as large, either's commands would cost the quorum.
-//! * An unknown form counts as reading everything: members of the first release, types whose form cannot be determined.
+//! * A program with more enum **variants** than another member's program may use the variants that both know.
+//! * If the common parts differ, the larger side continues. If both sides are equal in size, neither continues, because the commands of
+//!   either side would break the quorum.
+//! * An unknown schema counts as able to decode everything. This covers release 0.1.0, and types whose schema cannot be determined.
 //!
-//! Members send a digest first, and the form itself only if digests differ. Until it arrives, commands wait. A node that forwards one too
-//! early is asked to retry, and knows the form by then.
+//! Members send a digest first, and the full schema only if the digests differ. Commands wait until the schema arrives. A command that is
+//! forwarded too early is rejected, and the sender knows the schema before it retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,37 +21,39 @@ use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
 use crate::replica::requests::queue::of_users;
 
+/// The command schemas of this node and of its peers.
 #[derive(Debug, Default)]
 pub(crate) struct Forms {
     own: Arc<PayloadSchema>,
     own_digest: u32,
-    /// The members that run this version of the state machine, and have reported their form.
+    /// The members that run the same state machine version and have reported a schema digest.
     peers: BTreeMap<NodeId, Peer>,
-    /// The members know this one's form.
+    /// Whether this node's digest was sent to all members.
     pub(crate) has_greeted: bool,
-    /// Since when a member with another form is known.
+    /// The time since which a member with a different schema has been known.
     mixed_since: Option<Time>,
-    /// Until then commands wait for others to report their form.
+    /// The time until which commands wait for the schemas of other members.
     open_until: Option<Time>,
-    /// The last note about it.
+    /// The last warning about a schema mismatch.
     said: Option<String>,
 }
 
+/// The command schema of another member.
 #[derive(Debug)]
 struct Peer {
     digest: u32,
-    /// A form that differs from this node's, and what that member reads of this node's commands. `None` until it is reported.
+    /// The member's schema if it differs, and how much of this node's commands it can decode. `None` until the full schema arrives.
     other: Option<(PayloadSchema, Reads)>,
-    /// It is unreachable, and may come back with another program.
+    /// Whether the member is unreachable. It may restart with another program.
     is_lost: bool,
 }
 
-/// What happens to this node's commands.
+/// The decision about this node's commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verdict {
     Accepted,
     Refused,
-    /// It will be known in a moment.
+    /// More schemas are expected shortly.
     Undecided,
 }
 
@@ -63,12 +66,12 @@ impl Forms {
         self.own_digest
     }
 
-    /// Whether a member with another form is known.
+    /// Returns whether a member with a different schema is known.
     pub(crate) const fn are_mixed(&self) -> bool {
         self.mixed_since.is_some()
     }
 
-    /// A member of this machine version reports the digest of its form, or 0. Returns whether it differs from this one's.
+    /// Records the schema digest of a member, or 0 if it is not comparable. Returns whether it differs from this node's digest.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
         if digest == 0 || self.own_digest == 0 {
             self.peers.remove(&from);
@@ -81,7 +84,7 @@ impl Forms {
         self.peers.get(&from).is_some_and(|peer| peer.digest != self.own_digest)
     }
 
-    /// A member reports its form.
+    /// Records the full schema of a member.
     pub(crate) fn learn(&mut self, now: Time, from: NodeId, form: PayloadSchema) {
         let (digest, reads) = (form.digest(), form.reads(&self.own));
         self.peers.insert(from, Peer { digest, other: Some((form, reads)), is_lost: false });
@@ -93,7 +96,7 @@ impl Forms {
         self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
     }
 
-    /// What another member reads of this one's commands, if that is known.
+    /// Returns how much of this node's commands `peer` can decode, if that is known.
     fn reads(&self, peer: &Peer) -> Option<Reads> {
         if peer.digest == self.own_digest {
             return Some(Reads::All);
@@ -101,7 +104,7 @@ impl Forms {
         peer.other.as_ref().map(|(_, reads)| *reads)
     }
 
-    /// A member became reachable that may not know this one's form.
+    /// Schedules sending this node's digest again, because a member has connected.
     pub(crate) const fn greet_again(&mut self) {
         self.has_greeted = false;
     }
@@ -110,14 +113,14 @@ impl Forms {
         self.open_until.unwrap_or(Time::MAX)
     }
 
-    /// The node that comes back under this number may run another program.
+    /// Marks `node` as unreachable. It may restart with another program.
     pub(crate) fn lose(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.is_lost = true;
         }
     }
 
-    /// The members that know fewer variants than this one.
+    /// Returns the reachable members that know fewer variants than this node.
     fn behind(&self, members: &Membership) -> Vec<(NodeId, &PayloadSchema)> {
         let within_reach = self.peers.iter().filter(|(node, peer)| !peer.is_lost && members.contains(**node));
         let behind = within_reach.filter_map(|(node, peer)| match &peer.other {
@@ -127,7 +130,7 @@ impl Forms {
         behind.collect()
     }
 
-    /// The voters that can read this one's commands, itself included, and those that cannot.
+    /// Returns the number of voters that can decode this node's commands, including this node, and the voters that cannot.
     fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
         let known = voters.iter().filter_map(|voter| Some((*voter, self.reads(self.peers.get(voter)?)?)));
         let (others, alike): (Vec<_>, Vec<_>) = known.partition(|(_, reads)| *reads == Reads::Nothing);
@@ -135,7 +138,7 @@ impl Forms {
         (alike.len() + usize::from(voters.contains(&me)), others)
     }
 
-    /// Whether a reachable member has yet to report its form.
+    /// Returns whether a reachable member's full schema is outstanding.
     fn is_awaited(&self) -> bool {
         self.peers.values().any(|peer| !peer.is_lost && self.reads(peer).is_none())
     }
@@ -156,13 +159,13 @@ impl Forms {
 }
 
 impl Forms {
-    /// The form of this node's commands; unknown until it is set.
+    /// Sets this node's command schema, which is unknown until then.
     pub(crate) fn set_own(&mut self, form: Arc<PayloadSchema>) {
         self.own_digest = form.digest();
         self.own = form;
     }
 
-    /// Refuses the commands that others could not read. Returns `false` while that is not known.
+    /// Rejects the queued commands that other members could not decode. Returns `false` while that is undecided.
     pub(crate) fn refuse_unreadable<P>(
         &mut self,
         members: &Membership,
@@ -170,7 +173,7 @@ impl Forms {
         cx: &mut Context,
     ) -> bool {
         self.open_until = None;
-        let Some(since) = self.mixed_since else { return true }; // nearly always
+        let Some(since) = self.mixed_since else { return true }; // the common case
         if proposals.is_idle() {
             return true;
         }
@@ -202,7 +205,8 @@ impl Forms {
         true
     }
 
-    /// Whether another member's entry would stop this node and those with the same form. That member may not know this one's form yet.
+    /// Returns whether an entry that `from` forwards would stop this node and the members with the same schema. The sender may not know
+    /// this node's schema yet.
     pub(crate) fn is_unreadable(
         &self,
         from: NodeId,
@@ -238,7 +242,8 @@ mod tests {
         Forms { own_digest: own.digest(), own: own.into(), ..Forms::default() }
     }
 
-    /// Member 1, whose commands are numbers; the others tell texts, numbers or nothing.
+    /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers. `None` in `others` is a member without a
+    /// report.
     fn verdict_among(others: &[Option<Forms>]) -> [Verdict; 2] {
         let mut forms = of::<u64>();
         for (node, other) in (2..).map(NodeId).zip(others) {
@@ -260,7 +265,7 @@ mod tests {
         assert_eq!(verdict_among(&[other(), other()]), [Verdict::Refused, Verdict::Refused]);
         assert_eq!(verdict_among(&[alike(), other()]), [Verdict::Accepted, Verdict::Accepted]);
         assert_eq!(verdict_among(&[other()]), [Verdict::Refused, Verdict::Refused]);
-        // The last one may belong to either.
+        // The last member may belong to either side.
         assert_eq!(verdict_among(&[other(), None]), [Verdict::Undecided, Verdict::Refused]);
         assert_eq!(verdict_among(&[alike(), other(), None, None]), [Verdict::Undecided, Verdict::Accepted]);
     }
@@ -280,7 +285,7 @@ mod tests {
         assert_eq!(verdict(&forms), [Verdict::Undecided, Verdict::Refused]);
         assert!(forms.hear(Time(7), peer, digest), "the peer may have missed the answer");
         assert!(!forms.is_awaited(), "nothing has changed");
-        // It is restarted with the right program.
+        // The peer is restarted with the matching program.
         forms.lose(peer);
         assert!(!forms.hear(Time(8), peer, of::<u64>().own_digest) && forms.mixed_since.is_none());
         assert_eq!(verdict(&forms), [Verdict::Accepted; 2]);

@@ -1,4 +1,4 @@
-//! Members exchange what their clocks show, and go by the majority: see [`Timekeeper`].
+//! [`LogClock`]: polls the voters' clocks for the [`Timekeeper`], detects local clock skew, and advances log time in an idle cluster.
 
 use std::time::Duration;
 
@@ -12,64 +12,68 @@ use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::context::Context;
 use crate::replica::requests::forwarding::timekeeper::Timekeeper;
 
-/// Heartbeats between two questions to the voters what their clocks show.
+/// Interval between polls of the voters' clocks, in heartbeats.
 const ASKED_EVERY: u32 = 20;
-/// Ended sessions are dropped only when an entry is written. Without clients' writes the leader writes one after so many milliseconds,
-/// then after twice as many, and so on: no session is held for more than twice the time it may be idle.
+/// Idle time in milliseconds before the leader writes the first time tick. Expired sessions are removed only when an entry is applied. The
+/// interval doubles with each tick, so no session is kept for more than twice its idle timeout.
 const HELD_MS: u64 = 60_000;
-/// By then the last session has ended: none may be idle for more than a week.
+/// Interval in milliseconds at which time ticks stop. All sessions have expired by then, because the longest idle timeout is 1 week.
 const HELD_MS_MAX: u64 = 14 * 24 * 3_600_000;
-/// A leader whose wall clock is wrong asks another member to lead. If that fails it asks again after so many of the longest election
-/// timeouts, then after twice as many, and so on, with at most [`ASKED_LESS_MAX`] doublings.
+/// Backoff between leadership transfers of a leader with a skewed clock, in multiples of `election_timeout_max`. It doubles with each
+/// attempt.
 const ASKED_AGAIN_AFTER: u32 = 10;
+/// Maximum number of doublings of [`TRANSFER_BACKOFF`].
 const ASKED_LESS_MAX: u32 = 10;
-/// An entry keeps the time that its proposer gave it, if it is off by no more than this, in milliseconds.
+/// Maximum difference in milliseconds from the leader's log time at which a forwarded entry keeps its proposer's time.
 const AGREES_MS: u64 = 1_000;
 
-/// What this member knows of clocks, and when it asks again.
+/// This member's source of log time, with the timers for clock polls and time ticks.
 #[derive(Default, Debug)]
 pub(crate) struct Clocks {
     keeper: Timekeeper,
     ask_at: Time,
-    /// The last generation that this member led and has asked for.
+    /// The last generation in which this member polled the clocks.
     asked_for: Generation,
-    /// Set while this member's own wall clock is wrong.
+    /// Set while this member's wall clock is skewed.
     wrong: Option<Wrong>,
     quiet: Quiet,
 }
 
-/// Since when no client has written, by log time, and after how long an entry is written all the same.
+/// The period without client writes, which determines when a time tick is due.
 #[derive(Clone, Copy, Default, Debug)]
 struct Quiet {
+    /// The log time of the last client write.
     since: LogTime,
+    /// Milliseconds after `since` at which the next time tick is due.
     wait_ms: u64,
-    /// Without sessions no such entry is needed.
+    /// Whether sessions may exist. Without sessions, no time tick is needed.
     has_sessions: bool,
 }
 
-/// What a member has done about its wrong wall clock. It hands over leadership once. If elected again it stays: log time does not follow
-/// its clock.
+/// The leadership transfers of a member with a skewed wall clock. The member transfers leadership once. If it is elected again it stays the
+/// leader, because log time does not follow its clock.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 struct Wrong {
-    /// Attempts to hand over leadership. Nothing is written meanwhile, so it asks ever more rarely.
+    /// Number of transfer attempts. Writes stall during an attempt, so the backoff grows.
     asked: u32,
     ask_at: Time,
     has_handed_over: bool,
 }
 
 impl Clocks {
-    /// The log time, by the clocks of a majority. `None` after a start, while missing voters may change it and have time to answer.
+    /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
+    /// outstanding.
     pub(crate) fn log_time(&self, now: Time) -> Option<LogTime> {
         self.keeper.time(now).filter(|_| self.keeper.is_known(now))
     }
 
-    /// The log has reached this time, according to an entry or a snapshot.
+    /// Records that an entry or a snapshot has the log time `time`.
     pub(crate) fn pass(&mut self, now: Time, time: LogTime) {
         self.keeper.passes(now, time);
     }
 
-    /// Advances log time, and asks the other voters for their clocks when due. It settles `patience` after a majority has answered.
-    /// Returns whether this node is to write an entry that only advances log time.
+    /// Advances log time, and polls the other voters' clocks when due. Log time settles `timeout` after a majority has responded. Returns
+    /// whether this node should propose a time tick.
     #[inline]
     pub(crate) fn exchange(
         &mut self,
@@ -85,6 +89,7 @@ impl Clocks {
         self.is_time_tick_due(members, may_have_sessions, cx)
     }
 
+    /// Sends a clock query to all other voters, and schedules the next poll.
     #[cold]
     fn ask(&mut self, members: &Membership, cx: &mut Context) {
         let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
@@ -97,7 +102,7 @@ impl Clocks {
         }
     }
 
-    /// The state machine is given this entry.
+    /// Records an entry that is dispatched to the state machine.
     pub(crate) fn pass_entry(&mut self, now: Time, entry: &Entry) {
         self.pass(now, entry.time);
         if is_time_tick(entry) {
@@ -108,7 +113,8 @@ impl Clocks {
         }
     }
 
-    /// Sessions end by log time, which only entries advance. If no client writes, the leader (or first voter) does, ever more rarely.
+    /// Returns whether this node should propose a time tick. Sessions expire by log time, which only entries advance. So without client
+    /// writes, the leader or the first voter proposes ticks at growing intervals.
     #[cold]
     fn is_time_tick_due(&mut self, members: &Membership, may_have_sessions: bool, cx: &Context) -> bool {
         let Some(time) = self.log_time(cx.now) else { return false };
@@ -126,8 +132,8 @@ impl Clocks {
         is_due
     }
 
-    /// Another member asks for this member's clocks, or reports its own. A member of the first release reports that it cannot. Returns
-    /// whether that member is to lead, because its clock is right and this one's is wrong. Never if this one cannot hand over.
+    /// Handles a clock query or reading. Returns whether leadership should be transferred to the sender, because the sender's clock is
+    /// correct and this node's clock is skewed. Returns `false` unless `can_transfer` is set.
     pub(crate) fn hear(
         &mut self,
         (from, message): (NodeId, ClockMessage),
@@ -141,7 +147,7 @@ impl Clocks {
                 cx.send(from, PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading }));
                 false
             }
-            // An earlier incarnation asked by another monotonic clock.
+            // The query came from an earlier incarnation, which had another monotonic clock.
             ClockMessage::Reading { incarnation, asked, .. }
                 if incarnation != cx.identity.incarnation || asked > cx.now =>
             {
@@ -156,8 +162,8 @@ impl Clocks {
         }
     }
 
-    /// Reports if this member's own wall clock is wrong. `errors` are those of its own and of another member's clock. Returns whether the
-    /// other one is right.
+    /// Warns when this member's wall clock becomes skewed or correct again. `errors` are the offsets in milliseconds of this member's clock
+    /// and of a peer's clock from the median. Returns whether the peer's clock is correct.
     fn judge_own(&mut self, errors: Option<(i64, i64)>, cx: &mut Context) -> bool {
         let Some((ahead_ms, other_ahead_ms)) = errors else { return false };
         let (off, off_max) = (Duration::from_millis(ahead_ms.unsigned_abs()), cx.options.clock_ahead_max);
@@ -179,7 +185,7 @@ impl Clocks {
         Duration::from_millis(other_ahead_ms.unsigned_abs()) <= off_max / 2
     }
 
-    /// Whether this node leads, its clock is wrong, and it has not asked another to lead just now.
+    /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed. If so, starts the next backoff.
     fn asks_another_to_lead(&mut self, can_hand_over: bool, cx: &Context) -> bool {
         let Some(wrong) = self.wrong.as_mut().filter(|wrong| !wrong.has_handed_over) else { return false };
         if !cx.leads() {
@@ -196,10 +202,11 @@ impl Clocks {
     }
 }
 
-/// Only advances log time: it closes a session that never existed. Members of the first release then end expired sessions, too.
+/// Returns the body of a *time tick*, an entry that only advances log time. It closes a session that never existed, so release 0.1.0 also
+/// removes expired sessions when it applies the entry.
 pub(crate) fn time_tick() -> Bytes {
     let mut body = BytesMut::new();
-    // It is small, so it fits.
+    // The command is small, so this cannot fail.
     let _ = Commands::push_in_session(&mut body, &NO_SESSION, &[]);
     body.freeze()
 }
@@ -210,7 +217,7 @@ pub(crate) fn is_time_tick(entry: &Entry) -> bool {
     entry.kind == EntryKind::Sessions && entry.count == 1 && entry.body == time_tick()
 }
 
-/// The entry, with the time at which it is placed in the log unless its own is close enough.
+/// Returns `entry` with its time set to `time`, unless its own time is close enough.
 pub(crate) fn timed(mut entry: Entry, time: LogTime) -> Entry {
     if entry.time.0.abs_diff(time.0) > AGREES_MS {
         entry.time = time;

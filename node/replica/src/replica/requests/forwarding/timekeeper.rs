@@ -1,16 +1,16 @@
-//! [`Timekeeper`]: log time, by which sessions and keys expire.
+//! [`Timekeeper`]: computes log time, by which sessions and keys expire.
 //!
-//! No single clock is trusted, this member's own no more than another's:
+//! No single clock is trusted, not even this member's own clock:
 //!
-//! * **The median clock counts.** Members tell each other what their wall clocks show. One that is wrong, by an hour or by ten years,
-//!   changes nothing as long as a majority is right.
-//! * **Time advances evenly.** Between two looks at the wall clocks a member counts by its monotonic clock. Where they differ, log time
-//!   runs a tenth faster or slower until it agrees. So a timeout of ten minutes takes nine to eleven, whatever wall clocks do.
-//! * **A member that starts takes over the time of the running ones.** If none ran, as after a power failure, it takes the median clock.
-//! * **A day is too much to wait for.** If the median clock is that far ahead, as on a machine whose clock was set only after its start,
-//!   log time follows at once. It never goes back: it runs slower instead.
+//! * **The median clock counts.** Members exchange their wall-clock readings. A clock that is wrong, by an hour or by 10 years, has no
+//!   effect as long as a majority of clocks is correct.
+//! * **Time is slewed.** Between corrections, a member advances log time by its monotonic clock. If log time differs from the median, it
+//!   runs 10 % faster or slower until they agree. So a timeout of 10 minutes takes 9 to 11 minutes, whatever the wall clocks do.
+//! * **A starting member adopts the log time of the running members.** If none is running, as after a power failure, it uses the median.
+//! * **Time is stepped if it is a day behind.** This happens on machines whose clocks are set only after they have started. Log time never
+//!   goes back. It runs slower instead.
 //!
-//! It has no clock of its own: its callers say what clocks show.
+//! The timekeeper reads no clock. Its callers pass the readings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,25 +20,25 @@ use consensus_api::{LogTime, Membership, NodeId, Time};
 
 use crate::message::peer_message::ClockReading;
 
-/// While log time is corrected, it runs faster or slower than the monotonic clock by one part in so many.
+/// Slew rate: during a correction, log time runs faster or slower than the monotonic clock by 1 part in this number.
 const CORRECTION: i64 = 10;
-/// Time between two corrections. Looking at all clocks for every entry would cost too much.
+/// Interval between corrections. Comparing all clocks for every entry would be too slow.
 const STEP: Duration = Duration::from_millis(100);
-/// Log time agrees with the wall clocks if it is no further from them, in microseconds.
+/// Maximum difference in microseconds at which log time counts as synchronized with the wall clocks.
 const MOMENT: i64 = 1_000_000;
-/// A member whose log time is further than this from that of a majority, in microseconds, takes theirs. A smaller difference may only
-/// mean that their reports are old, and log time was corrected since.
+/// Difference in microseconds from the majority's log time above which a member adopts the majority's time. A smaller difference may only
+/// mean that the reports predate a correction.
 const ASTRAY: i64 = 30 * 1_000_000;
-/// The longest round trip whose midpoint is a good estimate of when the other member read its clock.
+/// Maximum round-trip time whose midpoint is a good estimate of when the peer read its clock.
 const PROMPT: Duration = Duration::from_secs(1);
-/// Clocks agree if they are no further apart, in microseconds.
+/// Maximum difference in microseconds between clocks that count as agreeing.
 const AGREED: i64 = 10 * 1_000_000;
-/// Log time that is so far behind, in microseconds, is not corrected but set.
+/// Lag in microseconds from which log time is stepped instead of slewed.
 const TOO_FAR_BEHIND: i64 = 24 * 3600 * 1_000_000;
-/// A clock that shows an earlier time, in milliseconds, was never set since its machine started: 2020 began then.
+/// The start of 2020, in milliseconds. A clock that shows an earlier time has not been set since its machine started.
 const SET_SINCE: u64 = 1_577_836_800_000;
 
-/// A clock, as its offset from this member's monotonic clock in microseconds. The offset is constant while both run.
+/// A clock, represented by its offset in microseconds from this member's monotonic clock. The offset is constant while both clocks run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 struct Offset(i64);
 
@@ -52,7 +52,7 @@ impl Offset {
         LogTime(u64::try_from(self.0.saturating_add(micros(now)) / 1000).unwrap_or_default())
     }
 
-    /// When the clock shows this.
+    /// Returns the monotonic time at which this clock shows `shown`.
     fn when(self, shown: LogTime) -> Time {
         let shown = i64::try_from(shown.0).unwrap_or(i64::MAX).saturating_mul(1000);
         Time(u64::try_from(shown.saturating_sub(self.0)).unwrap_or_default().saturating_mul(1000))
@@ -67,38 +67,39 @@ fn micros(time: Time) -> i64 {
     i64::try_from(time.0 / 1000).unwrap_or(i64::MAX)
 }
 
-/// What another member has reported of its clocks.
+/// The clocks that another member has reported.
 #[derive(Clone, Copy, Debug)]
 struct ClockOffsets {
     wall: Option<Offset>,
     log: Option<Offset>,
-    /// The answer came without delay, so the offsets are accurate.
+    /// Whether the round trip was short, so that the offsets are accurate.
     is_prompt: bool,
 }
 
-/// What time it is in the log, by the clocks of all voters. See the top of this file.
+/// Computes log time from the clocks of all voters. The module documentation has the rules.
 #[derive(Default, Debug)]
 pub(crate) struct Timekeeper {
     node: NodeId,
-    /// When log time settles: some time after a majority was heard. Until then every report sets it anew.
+    /// The time at which log time settles, some time after a majority has reported. Until then, every report sets log time again.
     settles: Option<Time>,
     wall: Offset,
     others: BTreeMap<NodeId, ClockOffsets>,
-    /// Log time of this member; `None` until a majority of voters has reported.
+    /// This member's log time. `None` until a majority of voters has reported.
     log: Option<Offset>,
-    /// Whether `log` rests on a majority of clocks.
+    /// Whether `log` is based on a majority of clocks.
     is_sure: bool,
-    /// Whether the voters not heard yet can change nothing.
+    /// Whether the outstanding reports can no longer change log time.
     has_heard_enough: bool,
+    /// The time of the last correction.
     corrected: Time,
-    /// A report has come that sets log time anew.
+    /// Whether a report has arrived before log time settled, and has not been applied yet.
     has_news: bool,
-    /// The newest time in the log. Log time never falls behind it.
+    /// The highest time in the log. Log time never falls behind it.
     newest: LogTime,
 }
 
 impl Timekeeper {
-    /// The current log time; `None` until a majority of voters was heard.
+    /// Returns the current log time, or `None` until a majority of voters has reported.
     pub(crate) fn time(&self, now: Time) -> Option<LogTime> {
         let mut log = self.log;
         if mutated("node/own-clock-believed") {
@@ -107,19 +108,19 @@ impl Timekeeper {
         log.map(|log| log.shows(now).max(self.newest))
     }
 
-    /// What this member reports of its own clocks.
+    /// Returns the readings that this member reports to its peers.
     pub(crate) fn reading(&self, now: Time, wall: LogTime) -> ClockReading {
         let is_sure = self.is_sure && self.is_settled(now);
         ClockReading { wall: Some(wall), log: self.time(now).filter(|_| is_sure) }
     }
 
-    /// Another member has reported its clocks, in answer to a question of time `asked`.
+    /// Records a peer's readings, which respond to a query that was sent at `asked`.
     pub(crate) fn hear(&mut self, from: NodeId, asked: Time, now: Time, reading: ClockReading) {
         let known = self.others.get(&from).and_then(|told| told.wall).zip(reading.wall);
         let took = now.since(asked);
         let then = match known {
             _ if took <= PROMPT => asked + took / 2,
-            // One of the two processes was paused. The other's wall clock, compared with its earlier report, shows when it answered.
+            // One of the 2 processes was paused. The peer's wall clock, compared with its earlier report, shows when it responded.
             Some((before, wall)) => before.when(wall).max(asked).min(now),
             None => now,
         };
@@ -129,7 +130,7 @@ impl Timekeeper {
         self.others.insert(from, ClockOffsets { wall, log, is_prompt: took <= PROMPT });
     }
 
-    /// The log or a snapshot holds an entry of that time.
+    /// Records that an entry or a snapshot has the log time `time`.
     pub(crate) fn passes(&mut self, now: Time, time: LogTime) {
         if time > self.newest {
             self.newest = time;
@@ -137,8 +138,8 @@ impl Timekeeper {
         }
     }
 
-    /// Advances log time, and corrects it towards the voters' wall clocks. `node` is this member. Log time settles `patience` after a
-    /// majority was heard, which should be over before any member leads.
+    /// Advances log time, and corrects it towards the voters' wall clocks. `node` is this member. Log time settles `timeout` after a
+    /// majority has reported, which should be before any member becomes the leader.
     pub(crate) fn advance(
         &mut self,
         (now, wall): (Time, LogTime),
@@ -172,7 +173,7 @@ impl Timekeeper {
             return;
         };
         let behind = middle.ahead_of(log);
-        // This member's monotonic clock was stopped, as on a suspended machine, or it set its log time before it knew enough.
+        // Either this member's monotonic clock stood still, as on a suspended machine, or it set its log time from too few reports.
         let is_astray = |common: &Offset| common.ahead_of(log).saturating_abs() > ASTRAY;
         let corrected = if let Some(common) = common.filter(is_astray).filter(|_| all_go_by_it) {
             common
@@ -186,31 +187,31 @@ impl Timekeeper {
         self.is_sure |= is_majority && behind.saturating_abs() < MOMENT;
     }
 
-    /// Whether the missing voters can change nothing: a majority of wall clocks agrees, or all were heard. Members of the first release
-    /// report no clocks, so with one of them there is nothing to wait for either.
+    /// Returns whether the missing reports cannot change the result, because all voters have reported or a majority of clocks agrees.
+    /// Release 0.1.0 reports no clocks, so there is also nothing to wait for if a voter runs it.
     fn can_miss_others(&self, members: &Membership) -> bool {
         self.others.values().any(|told| told.wall.is_none())
             || members.voters().iter().all(|voter| self.wall_of(*voter).is_some())
             || agreed(members, |voter| self.wall_of(voter)).is_some()
     }
 
-    /// Whether log time is known: the other voters were heard, or had time to answer.
+    /// Returns whether log time is known, because enough voters have reported or the time for responses has passed.
     pub(crate) fn is_known(&self, now: Time) -> bool {
         self.has_heard_enough || self.is_settled(now)
     }
 
-    /// Whether another report of these voters would add nothing yet: each has answered without delay.
+    /// Returns whether each of `voters` has responded with a short round trip, so that another poll would add nothing yet.
     pub(crate) fn has_prompt_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
         voters.all(|voter| self.others.get(&voter).is_some_and(|report| report.is_prompt))
     }
 
-    /// Whether log time has settled, and is only corrected from now on.
+    /// Returns whether log time has settled. From then on it is only corrected.
     pub(crate) fn is_settled(&self, now: Time) -> bool {
         self.settles.is_some_and(|settles| now >= settles)
     }
 
-    /// How far the wall clocks of this member and of another voter are ahead of the median (negative: behind it), in milliseconds. `None`
-    /// while too few voters have reported theirs to tell whose is wrong.
+    /// Returns the offsets in milliseconds of this member's wall clock and of `other`'s wall clock from the median. Positive means ahead.
+    /// Returns `None` while too few voters have reported to determine which clock is wrong.
     pub(crate) fn errors(
         &mut self,
         (now, wall): (Time, LogTime),
@@ -228,17 +229,17 @@ impl Timekeeper {
         if node == self.node { Some(self.wall) } else { self.others.get(&node)?.wall }
     }
 
-    /// The median of the voters' wall clocks, and whether a majority of them has reported one.
+    /// Returns the median of the voters' wall clocks, and whether a majority has reported a clock.
     fn middle_wall(&self, now: Time, members: &Membership) -> (Offset, bool) {
         let is_set = |wall: &Offset| wall.shows(now).0 >= SET_SINCE;
         let of = |voter| self.wall_of(voter).filter(is_set);
-        // What a majority agrees on is right, whichever voter is missing. Any time is better than none.
+        // A time that a majority agrees on is correct, whichever voter is missing. As a last resort, use the local clock.
         let is_missing = members.voters().iter().any(|voter| of(*voter).is_none());
         let agreed = if is_missing { agreed(members, of) } else { None };
         agreed.map(|agreed| (agreed, true)).or_else(|| middle(members, of)).unwrap_or((self.wall, false))
     }
 
-    /// The log time of the voters that are sure of theirs, and whether they are a majority.
+    /// Returns the median log time of the voters whose log time is based on a majority, and whether those voters are a majority.
     fn common(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
         let own = self.log.filter(|_| self.is_sure && self.is_settled(now));
         let of = |voter| if voter == self.node { own } else { self.others.get(&voter)?.log };
@@ -246,7 +247,7 @@ impl Timekeeper {
     }
 }
 
-/// What a majority of the voters reports, within [`AGREED`].
+/// Returns the offset that a majority of the voters reports within [`AGREEMENT_MICROS`], if there is one.
 fn agreed(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<Offset> {
     let mut told: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
     told.sort_unstable();
@@ -258,8 +259,8 @@ fn agreed(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option
     told.get((told.len() - 1) / 2).copied()
 }
 
-/// The median of the voters' reports, and whether a majority has reported. With some missing it is a lower one, so that it is never ahead
-/// of all correct clocks, as long as a majority of all is correct.
+/// Returns the median of the voters' reports, and whether a majority has reported. If reports are missing, a lower value is chosen. So the
+/// result is never ahead of all correct clocks, as long as a majority of all clocks is correct.
 fn middle(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<(Offset, bool)> {
     let mut told: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
     told.sort_unstable();

@@ -1,4 +1,4 @@
-//! When proposals are sent, retried and ended.
+//! Tests of the ordering, retries and timeouts of proposals.
 
 use consensus_api::NodeId;
 
@@ -37,7 +37,7 @@ fn what_an_earlier_leadership_has_is_waited_for_until_its_fate_is_known() {
 fn what_waits_to_go_again_does_not_go_behind_a_later_one() {
     let mut proposals = proposals();
     let [first, second] = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO));
-    // The leader refused the first, and took the second.
+    // The leader rejected the first entry, and accepted the second entry.
     proposals.not_taken(first.sequence);
     assert!(proposals.take(second).eq([Some("second")]));
     assert!(proposals.may_propose());

@@ -1,13 +1,13 @@
-//! Log time, whatever the wall clocks show.
+//! Tests of log time with skewed, jumping and unset wall clocks.
 
 use super::*;
 
-/// The first of November 2026, in milliseconds.
+/// 2026-11-01, in milliseconds since the Unix epoch.
 const BEGIN: u64 = 1_793_491_200_000;
 const HOUR: i64 = 3_600_000;
 const TEN_YEARS: i64 = 87_660 * HOUR;
 
-/// Node 1 among others. Each clock is given by how far it is ahead of real time, in milliseconds.
+/// The timekeeper of node 1 in a simulated cluster. Each clock is given as its offset from real time, in milliseconds.
 struct World {
     keeper: Timekeeper,
     members: Membership,
@@ -40,13 +40,13 @@ impl World {
         self.keeper.advance((self.now, wall), &self.members, NodeId(1), SECOND);
     }
 
-    /// How far log time is ahead of real time, in milliseconds.
+    /// Returns the offset of log time from real time, in milliseconds.
     fn ahead(&self) -> Option<i64> {
         let time = self.keeper.time(self.now)?;
         Some(time.0.cast_signed() - self.real().0.cast_signed())
     }
 
-    /// All members have reported their clocks, this one first, and log time has settled.
+    /// Returns a cluster in which all members have reported `clocks`, and log time has settled. The first clock belongs to node 1.
     fn begun(clocks: &[i64]) -> Self {
         let mut world = Self::new(clocks.len() as u64, clocks[0]);
         for (node, clock) in (1..).zip(clocks).skip(1) {
@@ -78,7 +78,7 @@ fn nothing_is_known_before_a_majority_was_heard() {
     world.hear(2, Some(0), None);
     world.pass(SECOND);
     assert_eq!(world.ahead(), None);
-    // A clock is missing, and two may be wrong: the earliest counts.
+    // Clocks are missing, and 2 clocks may be wrong, so the earliest clock counts.
     world.hear(3, Some(TEN_YEARS), None);
     world.pass(SECOND);
     assert_eq!(world.ahead(), Some(0));
@@ -115,7 +115,7 @@ fn before_log_time_settles_clocks_are_compared_only_after_a_report_or_a_step() {
     assert_eq!(world.ahead(), Some(0));
 }
 
-/// This process was paused, or the others were: it cannot know when in between they answered.
+/// This process or its peers were paused, so the time of the response within the round trip is unknown.
 #[test]
 fn an_answer_that_took_long_puts_no_clock_in_the_wrong() {
     const LONG: Duration = Duration::from_secs(600);
@@ -174,7 +174,7 @@ fn a_restarted_node_takes_over_the_time_of_the_others() {
     [2, 3].into_iter().for_each(|node| world.hear(node, Some(0), None));
     world.pass(SECOND);
     assert_eq!(world.ahead(), Some(0), "all were off for a month");
-    // The wall clocks of a majority have become wrong while others ran.
+    // The wall clocks of a majority became wrong while other members kept running.
     let mut world = World::new(3, HOUR);
     world.hear(2, Some(HOUR), Some(20));
     world.pass(SECOND);
@@ -194,7 +194,7 @@ fn a_clock_that_was_never_set_does_not_count_and_what_is_set_late_is_followed_at
     assert_eq!(world.ahead(), Some(0));
 }
 
-/// A leader of the first release had a wrong clock.
+/// A leader of release 0.1.0 had a wrong clock.
 #[test]
 fn when_the_log_is_ten_years_ahead_time_advances_from_there() {
     let mut world = World::begun(&[0, 0, 0]);
@@ -202,7 +202,7 @@ fn when_the_log_is_ten_years_ahead_time_advances_from_there() {
     assert_eq!(world.ahead(), Some(TEN_YEARS));
     world.pass(100 * SECOND);
     assert_eq!(world.ahead(), Some(TEN_YEARS - 10_000));
-    // The same when it is only read from a snapshot.
+    // The time may also come from a snapshot, before the first correction.
     let mut world = World::new(1, 0);
     world.keeper.passes(world.now, world.wall(TEN_YEARS));
     world.pass(SECOND);
@@ -233,7 +233,7 @@ fn a_member_knows_that_its_own_clock_is_wrong_when_three_can_be_compared() {
 }
 
 proptest::proptest! {
-    /// Whatever the wall clocks do, by less than a day, a timeout ends neither a tenth early nor a tenth late.
+    /// If wall clocks jump by less than a day, log time deviates from elapsed time by at most 10 %.
     #[test]
     fn time_goes_on_evenly(
         begin in proptest::array::uniform3(-HOUR..HOUR),
@@ -245,7 +245,7 @@ proptest::proptest! {
             let (before, began) = (world.keeper.time(world.now).unwrap(), world.now);
             world.pass(Duration::from_millis(wait));
             let (went, passed) = (world.keeper.time(world.now).unwrap().0 - before.0, wait);
-            // Corrected in steps, and rounded to milliseconds.
+            // The slack covers the correction interval and the rounding to milliseconds.
             let tenth = passed / 10 + 12;
             assert!(went + tenth >= passed && went <= passed + tenth, "{went} of {passed} since {began:?}");
         }
