@@ -54,7 +54,7 @@ mod host;
 mod local_network;
 mod lock;
 mod memory_log;
-mod meter;
+mod metrics;
 mod readiness;
 mod shared_memory_log;
 mod start;

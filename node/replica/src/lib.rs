@@ -12,10 +12,11 @@
 
 mod applier;
 mod cluster_version;
+mod compat;
+mod config;
 #[cfg(test)]
 mod fixtures;
 mod message;
-mod options;
 mod origin;
 mod panics;
 mod read_level;
@@ -27,20 +28,18 @@ mod status;
 pub use applier::initial_snapshot::{initial_version, write_initial_snapshot};
 pub use applier::{Applier, PointInTime, catch_panic};
 pub use cluster_version::{ClusterVersion, Upgrade};
+#[allow(deprecated, reason = "released names")]
+pub use compat::{CompactionPolicy, Options, Start};
+pub use config::{ApplyOn, FRAME_OVERHEAD_BYTES, NodeConfig, SnapshotSource};
 pub use message::admin_request::{AdminRequest, on_any_disk};
 pub use message::description::describe;
-#[allow(deprecated, reason = "released names")]
-pub use options::compat::{CompactionPolicy, Options};
-pub use options::{ApplyOn, FRAME_OVERHEAD_BYTES, NodeConfig, SnapshotSource};
 pub use origin::SharedOrigin;
 pub use origin::hard_state::{StoredOrigin, outline_of_engine};
 pub use panics::{caught, message as panic_message};
 pub use read_level::ReadLevel;
-#[allow(deprecated, reason = "released names")]
-pub use replica::compat::Start;
 pub use replica::log::write_pipeline::WritePipeline;
-pub use replica::notes::Notes;
-pub use replica::rest::Activity;
+pub use replica::quiescence::Activity;
+pub use replica::warnings::Notes;
 pub use replica::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, NODE_STOPPED, OutgoingFrame, Outputs,
     Replica, ReplicaSetup, Tickets,

@@ -3,7 +3,7 @@
 use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport, TransportEvent};
 
 use crate::driver::Driver;
-use crate::host::tenancy::Tenancy;
+use crate::host::hosted_group::Tenancy;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Passes the host's notices and host heartbeats to the replica.

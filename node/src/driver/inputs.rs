@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
+use crate::handle::permit::Issuer;
 use crate::handle::request::Request;
-use crate::handle::share::Issuer;
 use crate::readiness::Readiness;
 use crate::worker::Feedback;
 use replica::Load;

@@ -6,11 +6,11 @@
 
 mod addresses;
 mod batcher;
-mod ending;
 mod execute;
 mod hosted;
 pub(crate) mod inputs;
 mod requests;
+mod shutdown;
 pub(crate) mod snapshot_io;
 pub(crate) mod status_publisher;
 
@@ -34,8 +34,8 @@ use crate::driver::inputs::{Inputs, Intake};
 use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
 use crate::driver::status_publisher::StatusPublisher;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use crate::host::tenancy::Tenancy;
-use crate::meter::{Meter, Reading};
+use crate::host::hosted_group::Tenancy;
+use crate::metrics::{Meter, Reading};
 use crate::timer::DriverTimer;
 use crate::worker::Feedback;
 use crate::worker::port::WorkerPort;

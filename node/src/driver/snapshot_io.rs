@@ -1,6 +1,6 @@
 //! [`SnapshotIo`]: a background task that reads snapshot chunks for peers, and writes the chunks that peers send.
 
-mod orders;
+mod handle;
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -14,7 +14,7 @@ use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::{FutureExt, StreamExt};
 use tracing::Instrument;
 
-pub(crate) use crate::driver::snapshot_io::orders::ChunkOrders;
+pub(crate) use crate::driver::snapshot_io::handle::ChunkOrders;
 use replica::panic_message;
 use replica::{Chunk, ChunkRead, ChunkWrite};
 

@@ -5,7 +5,7 @@ use std::fmt;
 use consensus_api::{Error, Index};
 use tokio::sync::oneshot;
 
-use crate::handle::share::Share;
+use crate::handle::permit::Share;
 use replica::caught;
 use replica::{Reply, SessionAnswer};
 

@@ -8,8 +8,8 @@ use consensus_api::{
 };
 
 use crate::host::Host;
+use crate::host::group_transport::Claim;
 use crate::host::mailbox::Mailbox;
-use crate::host::post::Claim;
 
 impl<D, E> Host<D, E> {
     /// Returns a transport to the channels with the same number on the other hosts, over this host's connections. It is meant for layers

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use crate::host::exchange::Exchange;
+use crate::host::shared::Exchange;
 use crate::host::storage::AnyStorage;
 use crate::lock::lock;
 use replica::Notes;

@@ -3,16 +3,16 @@
 pub(crate) mod bundle;
 pub(crate) mod channel;
 pub(crate) mod config;
-pub(crate) mod exchange;
+pub(crate) mod group_setup;
+pub(crate) mod group_transport;
 pub(crate) mod host_state;
-pub(crate) mod hosting;
+pub(crate) mod hosted_group;
 pub(crate) mod link;
 pub(crate) mod mailbox;
 pub(crate) mod outbox;
-pub(crate) mod post;
+pub(crate) mod shared;
 pub(crate) mod storage;
 pub(crate) mod task;
-pub(crate) mod tenancy;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -25,11 +25,11 @@ use futures::future::{Either, select};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::host::exchange::Exchange;
+use crate::host::group_setup::Interned;
+use crate::host::group_transport::Claim;
 use crate::host::host_state::HostState;
-use crate::host::hosting::Interned;
 use crate::host::mailbox::{Mailbox, Notices};
-use crate::host::post::Claim;
+use crate::host::shared::Exchange;
 use crate::lock::lock;
 use replica::NodeConfig;
 use replica::{RUNTIME_GONE, SHUT_DOWN};

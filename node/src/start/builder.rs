@@ -12,10 +12,10 @@ use consensus_api::{
 use tokio::runtime::Handle;
 
 use crate::handle::Node;
-use crate::host::hosting::Hosting;
+use crate::host::group_setup::Hosting;
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
-use crate::start::first_state::{restore_newest, save_initial_state};
+use crate::start::initial_state::{restore_newest, save_initial_state};
 use crate::system_clock::SystemClock;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;

@@ -8,9 +8,9 @@ use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageEr
 use crate::handle::Node;
 use crate::host::Host;
 use crate::host::bundle::OVERHEAD_BYTES;
-use crate::host::hosting::Hosting;
+use crate::host::group_setup::Hosting;
+use crate::host::group_transport::Claim;
 use crate::host::mailbox::Mailbox;
-use crate::host::post::Claim;
 use crate::lock::lock;
 use crate::start::builder::{Builder, check_members};
 use crate::start::choice::Choice;

@@ -1,11 +1,11 @@
 //! [`Worker`]: runs the applier. The [`port`] decides on which task or thread.
 
-mod answers;
 pub(crate) mod block_on;
 pub(crate) mod fallback_runtime;
 pub(crate) mod placement;
 pub(crate) mod pool;
 pub(crate) mod port;
+mod responder;
 
 use std::sync::Arc;
 use std::{mem, thread};
@@ -18,13 +18,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
-use crate::handle::share::Share;
+use crate::handle::permit::Share;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use crate::worker::answers::Answers;
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
 use crate::worker::pool::Pool;
+use crate::worker::responder::Answers;
 use replica::ApplyWork;
 use replica::ClusterVersion;
 use replica::caught;

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use consensus_api::{LogTime, StateMachine};
 
-use crate::applier::proofreading::Proofreading;
 use crate::applier::sessions::{Limits, Sessions};
+use crate::applier::verification::Proofreading;
 use crate::cluster_version::ClusterVersion;
 use crate::snapshot_header::SnapshotHeader;
 

@@ -4,11 +4,11 @@ pub(crate) mod divergence;
 pub(crate) mod identity;
 pub(crate) mod initial_snapshot;
 pub(crate) mod point_in_time;
-pub(crate) mod proofreading;
 mod responses;
 pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
+pub(crate) mod verification;
 
 use std::cell::Cell;
 use std::io::{self, Read};
@@ -302,7 +302,7 @@ impl<S: StateMachine> Applier<S> {
         }
         let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
         let header = self.snapshot_header();
-        let proofreading = proofreading::Proofreading::of::<S>(self.version.machine);
+        let proofreading = verification::Proofreading::of::<S>(self.version.machine);
         Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofreading })
     }
 

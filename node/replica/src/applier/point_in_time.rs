@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use consensus_api::{Snapshot, SnapshotMark};
 
-use crate::applier::proofreading::Proofreading;
 use crate::applier::sessions::SessionsStored;
+use crate::applier::verification::Proofreading;
 use crate::snapshot_header::SnapshotHeader;
 
 /// A snapshot of the state machine and the sessions at one log index, ready to be written.

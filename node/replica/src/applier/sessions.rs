@@ -8,7 +8,7 @@
 //! cache is bounded in 3 ways: the client acknowledges responses, each session has an idle timeout, and [`Limits`] evict the session that
 //! would expire first. A command of an expired session is rejected, and never applied again.
 
-mod stored;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::{LogTime, SessionId};
 
-pub(crate) use crate::applier::sessions::stored::SessionsStored;
+pub(crate) use crate::applier::sessions::snapshot::SessionsStored;
 
 /// Bounds on the session table. They must be equal on all replicas and in all releases, so that replicas evict at the same entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

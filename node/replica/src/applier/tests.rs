@@ -1,7 +1,7 @@
 //! Tests of [`Applier`]: applying entries, sessions, snapshots and persistent state machines.
 
-mod proofreading;
 mod upgrades;
+mod verification;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Commands, NodeId, ProposalId, SerdeSnapshot, SessionId, snapshot_with_serde};

@@ -5,7 +5,7 @@ use consensus_api::{Engine, Failure, Index, StartError, StateMachine};
 use crate::applier::Applier;
 use crate::origin::initial_state::InitialState;
 use crate::replica::Replica;
-use crate::replica::joining::unsaved;
+use crate::replica::members::joining::unsaved;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Connects this replica with the applier of its node. Call it before any other method, after the applier has restored the newest

@@ -9,13 +9,13 @@ use consensus_api::{
     ProposalId, Role, Time,
 };
 
+use crate::config::NodeConfig;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
-use crate::options::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
-use crate::replica::notes::Notes;
 use crate::replica::outputs::{Action, OutgoingFrame};
-use crate::replica::rest::Activity;
+use crate::replica::quiescence::Activity;
+use crate::replica::warnings::Notes;
 
 /// The shared state that a replica passes to each of its parts.
 #[derive(Debug)]

@@ -3,30 +3,26 @@
 //! The replica owns the engine, the entry cache, the pending requests and the order of log writes. Its inputs are method calls, and its
 //! results are [`Outputs`]. It has no clock, no I/O and no tasks, so a simulator runs the same code as the driver.
 
+mod accessors;
 pub(crate) mod apply;
-mod applying;
-mod arrivals;
 mod attach;
-pub(crate) mod compat;
+pub(crate) mod backoff;
 pub(crate) mod context;
 mod effects;
-pub(crate) mod joining;
 pub(crate) mod log;
+mod log_time;
 pub(crate) mod members;
-mod membership;
-pub(crate) mod notes;
 pub(crate) mod outputs;
-pub(crate) mod pause;
 pub(crate) mod per_incarnation;
 mod proposing;
+pub(crate) mod quiescence;
 mod recovery;
 pub(crate) mod requests;
-pub(crate) mod rest;
 mod rollback;
 pub(crate) mod snapshot_transfer;
 mod timers;
-mod transferring;
-mod view;
+mod transport_events;
+pub(crate) mod warnings;
 
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
@@ -45,11 +41,11 @@ use crate::replica::apply::Apply;
 use crate::replica::context::{Context, hand_on};
 use crate::replica::log::LogState;
 use crate::replica::members::steady::WatchedMembers;
+use crate::replica::quiescence::Activity;
 use crate::replica::requests::Requests;
 pub use crate::replica::requests::proposals::NODE_STOPPED;
 use crate::replica::requests::proposals::Unawaited;
 use crate::replica::requests::queue::QueuedCommand;
-use crate::replica::rest::Activity;
 use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 

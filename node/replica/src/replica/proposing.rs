@@ -5,7 +5,7 @@ use consensus_api::{Engine, Entry, Error, Event, Generation, Index, NodeId, Read
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ClockMessage, ForwardRefusal, NodeMessage, PeerMessage};
 use crate::replica::Replica;
-use crate::replica::requests::forwarding::clocks::{time_tick, timed};
+use crate::replica::log_time::{time_tick, timed};
 use crate::replica::requests::forwarding::{is_sound, refuse};
 use crate::replica::requests::proposals::Unawaited;
 

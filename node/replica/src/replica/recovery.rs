@@ -7,7 +7,7 @@ use consensus_api::{
     Setup, SnapshotMark, StartError, Time,
 };
 
-use crate::options::NodeConfig;
+use crate::config::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;

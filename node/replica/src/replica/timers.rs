@@ -5,7 +5,7 @@
 use consensus_api::{Engine, Time};
 
 use crate::replica::Replica;
-use crate::replica::rest::Activity;
+use crate::replica::quiescence::Activity;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the engine's next deadline: an election timeout, a heartbeat or a retry.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use consensus_api::{Entry, Index};
 
-use crate::options::NodeConfig;
+use crate::config::NodeConfig;
 use crate::replica::apply::log_offsets::LogOffsets;
 use crate::replica::context::Context;
 use crate::replica::outputs::{Action, Load, LoadPurpose};

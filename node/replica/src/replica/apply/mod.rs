@@ -1,6 +1,7 @@
 //! [`Apply`]: dispatches committed entries to the state machine, schedules snapshots, and decides how much log is retained.
 
 pub(crate) mod apply_queue;
+mod committed_entries;
 pub(crate) mod log_offsets;
 pub(crate) mod retention;
 pub(crate) mod snapshots;
@@ -12,7 +13,7 @@ use consensus_api::Index;
 use self::apply_queue::ApplyQueue;
 use self::retention::LogRetention;
 use self::snapshots::SnapshotWaiters;
-use crate::options::NodeConfig;
+use crate::config::NodeConfig;
 
 /// The replica's record of the state machine's progress and snapshots.
 #[derive(Debug)]

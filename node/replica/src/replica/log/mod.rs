@@ -12,7 +12,7 @@ use self::cache::Cache;
 use self::disk_space::DiskSpaceMonitor;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
-use crate::options::NodeConfig;
+use crate::config::NodeConfig;
 use crate::origin::hard_state::StoredOrigin;
 
 /// The replica's view of its log. `M` is the engine's message type.

@@ -17,13 +17,13 @@ use consensus_api::{
 
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
 use crate::message::peer_message::PeerMessage;
+use crate::replica::backoff::Pause;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::admin_dedup::AdminDedup;
 use crate::replica::members::admin_requests::leader_side::too_long;
 use crate::replica::members::admin_requests::quorum_check::QuorumChecks;
 use crate::replica::outputs::Action;
-use crate::replica::pause::Pause;
 use crate::replica::requests::proposals::{NODE_STOPPED, TIMED_OUT};
 
 /// Maximum number of pending admin requests on a node.

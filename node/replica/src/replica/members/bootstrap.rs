@@ -14,7 +14,7 @@
 //! A majority is not sufficient. A majority that bootstraps without the third member is indistinguishable from a node with a lost store
 //! plus a member that was offline all along.
 
-pub(crate) mod beginning;
+pub(crate) mod decision;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use consensus_api::{
     Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId, Time,
 };
 
-use self::beginning::Beginning;
+use self::decision::Beginning;
 use crate::message::given_state::GivenState;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};

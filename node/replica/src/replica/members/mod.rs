@@ -3,7 +3,9 @@
 pub(crate) mod admin_dedup;
 pub(crate) mod admin_requests;
 pub(crate) mod bootstrap;
+mod changes;
 pub(crate) mod handshake;
+pub(crate) mod joining;
 pub(crate) mod readmission;
 pub(crate) mod removal;
 pub(crate) mod state_before_log;
@@ -23,7 +25,7 @@ use self::stores::StoreGuard;
 use self::transport_peers::TransportPeers;
 use self::versions::Versions;
 use crate::cluster_version::ClusterVersion;
-use crate::options::NodeConfig;
+use crate::config::NodeConfig;
 use crate::replica::context::Context;
 
 /// The replica's state about the members of its cluster. `O` is the type of the engine's options.

@@ -4,7 +4,7 @@
 //! of a leaderless engine, proposes the lowest version once it has a recent report from every member. If a member is downgraded at that
 //! moment, the agreement entry stops it.
 
-mod forms;
+mod command_schemas;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use consensus_api::{Membership, NodeId, PayloadSchema, Role, Time};
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
-use crate::replica::members::versions::forms::Forms;
+use crate::replica::members::versions::command_schemas::Forms;
 
 /// The version of this node, the agreed version, and the versions that other members have reported.
 #[derive(Debug)]

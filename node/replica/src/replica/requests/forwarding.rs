@@ -1,8 +1,5 @@
 //! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on the leader.
 
-pub(crate) mod clocks;
-mod timekeeper;
-
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp};
@@ -10,10 +7,10 @@ use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, P
 use crate::cluster_version::ClusterVersion;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+use crate::replica::backoff::Pause;
 use crate::replica::context::Context;
-use crate::replica::pause::Pause;
+use crate::replica::log_time::Clocks;
 use crate::replica::per_incarnation::PerIncarnation;
-use crate::replica::requests::forwarding::clocks::Clocks;
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
 #[derive(Debug, Default)]

@@ -13,8 +13,8 @@ use consensus_api::{Effects, Error, Generation, Identity, Index, Outcome, ReadId
 use self::forwarding::Forwarding;
 use self::proposals::{Proposals, TIMED_OUT};
 use self::reads::Reads;
+use crate::config::NodeConfig;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
-use crate::options::NodeConfig;
 use crate::replica::context::Context;
 
 /// The pending requests of this node's clients, and the state for requests that other members forward.

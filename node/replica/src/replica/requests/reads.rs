@@ -10,7 +10,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Error, Generation, Incarnation, Index, NodeId, ReadId, Time};
 
 use crate::read_level::ReadLevel;
-use crate::replica::pause::Pause;
+use crate::replica::backoff::Pause;
 use crate::replica::requests::freshness::Freshness;
 use crate::replica::requests::waiting_list::WaitingList;
 

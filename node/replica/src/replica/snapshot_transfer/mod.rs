@@ -1,6 +1,7 @@
 //! [`SnapshotTransfers`]: sends snapshots to members that need compacted entries, and receives snapshots.
 
 pub(crate) mod delegation;
+mod events;
 pub(crate) mod sending;
 
 use std::time::Duration;

@@ -5,9 +5,12 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use consensus_api::{FlowLimits, OptionError, StartError, Timing};
+use consensus_api::{
+    Engine, FlowLimits, Identity, Membership, OptionError, Recovered, SnapshotMark, StartError, Time, Timing,
+};
 
-use crate::options::{ApplyOn, NodeConfig, SnapshotSource};
+use crate::config::{ApplyOn, NodeConfig, SnapshotSource};
+use crate::replica::{Replica, ReplicaSetup};
 
 /// The options for snapshots and log compaction in release 0.1.0. Each field is the option of the same name in [`NodeConfig`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,6 +186,32 @@ impl From<Options> for NodeConfig {
             seed,
             ..Self::default()
         }
+    }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "use `ReplicaSetup`")]
+#[derive(Debug)]
+pub struct Start<O> {
+    pub identity: Identity,
+    pub founders: Membership,
+    pub snapshot: Option<SnapshotMark>,
+    pub now: Time,
+    pub seed: u64,
+    pub options: Options,
+    pub engine: O,
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `new`")]
+    pub fn recover(start: Start<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
+        let Start { identity, founders: initial_members, snapshot, now, seed, options, engine } = start;
+        let (config, is_hosted) = (options.into(), false);
+        Self::new(
+            ReplicaSetup { identity, initial_members, snapshot, now, seed, config, engine, is_hosted },
+            recovered,
+        )
     }
 }
 

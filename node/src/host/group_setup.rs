@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::{ClusterName, Membership, Payload, PayloadSchema};
 
-use crate::host::post::Claim;
+use crate::host::group_transport::Claim;
 use crate::lock::lock;
 use replica::NodeConfig;
 

@@ -1,15 +1,15 @@
 //! `Metrics`: the counters and gauges of a node. With the feature `metrics`, they go to the `metrics` crate, and so to the process's
 //! exporter. Without the feature, nothing is recorded. `docs/monitoring.md` lists the metrics.
 
+#[cfg(not(feature = "metrics"))]
+mod disabled;
 #[cfg(feature = "metrics")]
 mod recording;
-#[cfg(not(feature = "metrics"))]
-mod silent;
 
+#[cfg(not(feature = "metrics"))]
+pub(crate) use disabled::Meter;
 #[cfg(feature = "metrics")]
 pub(crate) use recording::Meter;
-#[cfg(not(feature = "metrics"))]
-pub(crate) use silent::Meter;
 
 use consensus_api::{EngineStatus, Index};
 

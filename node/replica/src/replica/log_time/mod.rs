@@ -1,5 +1,7 @@
 //! [`LogClock`]: polls the voters' clocks for the [`Timekeeper`], detects local clock skew, and advances log time in an idle cluster.
 
+mod timekeeper;
+
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -10,7 +12,7 @@ use consensus_api::{
 
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::context::Context;
-use crate::replica::requests::forwarding::timekeeper::Timekeeper;
+use crate::replica::log_time::timekeeper::Timekeeper;
 
 /// Interval between polls of the voters' clocks, in heartbeats.
 const ASKED_EVERY: u32 = 20;

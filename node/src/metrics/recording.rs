@@ -12,7 +12,7 @@ use metrics::{
     gauge, histogram,
 };
 
-use crate::meter::Reading;
+use crate::metrics::Reading;
 
 /// The metrics of a node. Every handle is registered once, so that counting is an atomic addition.
 pub(crate) struct Meter {

@@ -8,7 +8,7 @@
 //! Safety does not depend on quiescence. A quiescent replica merely gets no ticks, as if its process were paused, and host heartbeats only
 //! delay elections.
 
-mod listings;
+mod records;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,11 +16,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, Generation, GroupId, Membership, Role, Time};
 
-use crate::host::exchange::Exchange;
+use crate::host::group_transport::Claim;
+use crate::host::hosted_group::records::Listed;
 use crate::host::link::Trust;
 use crate::host::mailbox::Notices;
-use crate::host::post::Claim;
-use crate::host::tenancy::listings::Listed;
+use crate::host::shared::Exchange;
 use crate::lock::lock;
 use crate::worker::pool::Pools;
 use replica::Activity;

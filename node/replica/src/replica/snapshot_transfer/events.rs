@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 
 use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
+use crate::config::SnapshotSource;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
-use crate::options::SnapshotSource;
 use crate::replica::Replica;
 use crate::replica::outputs::Chunk;
 

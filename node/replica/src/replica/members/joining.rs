@@ -8,7 +8,7 @@ use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, SharedOrigin};
-use crate::replica::members::bootstrap::beginning::Beginning;
+use crate::replica::members::bootstrap::decision::Beginning;
 use crate::replica::members::handshake::Relation;
 use crate::replica::{ApplyWork, Replica};
 
@@ -138,7 +138,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles a peer's hello and its optional verdict. Returns the result of the handshake.
-    pub(super) fn hello_received(
+    pub(crate) fn hello_received(
         &mut self,
         peer: (NodeId, StoreId),
         told: (Option<Hello>, Option<StoreVerdict>),
@@ -167,7 +167,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles a peer's verdict on the store `asked`.
-    pub(super) fn verdict_received(
+    pub(crate) fn verdict_received(
         &mut self,
         peer: (NodeId, StoreId),
         (asked, verdict): (StoreId, StoreVerdict),

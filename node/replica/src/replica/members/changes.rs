@@ -9,8 +9,8 @@ use consensus_api::{
 };
 
 use crate::cluster_version::ClusterVersion;
+use crate::config::NodeConfig;
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
-use crate::options::NodeConfig;
 use crate::origin::Origin;
 use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;

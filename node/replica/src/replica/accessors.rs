@@ -3,7 +3,7 @@
 use consensus_api::{Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, Time};
 
 use crate::cluster_version::Upgrade;
-use crate::options::NodeConfig;
+use crate::config::NodeConfig;
 use crate::replica::Replica;
 use crate::status::{Removal, StoreRefusal};
 

@@ -2,7 +2,7 @@
 
 use consensus_api::{Error, GroupId, Identity, Lane, Time, WriteSeq};
 
-use crate::meter::Reading;
+use crate::metrics::Reading;
 
 /// Records nothing.
 pub(crate) struct Meter;

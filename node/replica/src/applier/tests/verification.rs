@@ -5,7 +5,7 @@ use std::io::Read;
 use consensus_api::{ApplyContext, Failure, Membership, SerdeSnapshot, StateMachine};
 
 use crate::applier::Applier;
-use crate::applier::proofreading::READ_BACK_BYTES_MAX;
+use crate::applier::verification::READ_BACK_BYTES_MAX;
 
 /// A state machine whose snapshot has the given number of bytes and cannot be restored.
 struct Unreadable(usize);

@@ -5,9 +5,9 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, NodeId, Time};
 
 use crate::host::bundle::HEARTBEAT_BYTES_MAX;
-use crate::host::exchange::Peers;
+use crate::host::hosted_group::Tenancy;
 use crate::host::link::{Listing, Signal, Trust};
-use crate::host::tenancy::Tenancy;
+use crate::host::shared::Peers;
 use crate::lock::lock;
 use replica::Activity;
 use replica::Replica;

@@ -1,7 +1,5 @@
 //! [`NodeConfig`]: the options of a node, with their defaults and ranges.
 
-pub(crate) mod compat;
-
 use std::time::Duration;
 
 use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, options, record};
@@ -194,7 +192,7 @@ impl NodeConfig {
     }
 
     /// Checks that commands and entries fit into the transport's largest frame.
-    fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
+    pub(crate) fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
         if frame_bytes_max < FRAME_BYTES_LEAST {
             let problem =
                 format!("carries frames of {frame_bytes_max} bytes only; let it carry 64 KiB or more");

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};
 use crate::handle::request::Request;
-use crate::host::tenancy::Tenancy;
+use crate::host::hosted_group::Tenancy;
 use replica::SHUT_DOWN;
 use replica::caught;
 use replica::panic_message;

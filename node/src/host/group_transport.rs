@@ -11,9 +11,9 @@ use consensus_api::{
 };
 
 use crate::host::bundle::OVERHEAD_BYTES;
-use crate::host::exchange::Exchange;
 use crate::host::link::GROUPS_MAX;
 use crate::host::mailbox::Mailbox;
+use crate::host::shared::Exchange;
 use crate::lock::lock;
 
 /// The transport of a group. Group 0 uses the host's transport directly, like a plain node, and manages the peer addresses. Other groups
