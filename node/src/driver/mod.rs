@@ -106,7 +106,8 @@ const WALL_READ_EVERY: Duration = Duration::from_micros(250);
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     pub(crate) fn new(
         parts: DriverParts<S, E, L, T>,
-        (worker, feedback): (WorkerPort<S>, UnboundedReceiver<Feedback>),
+        worker: WorkerPort<S>,
+        feedback: UnboundedReceiver<Feedback>,
     ) -> Self {
         let DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy } = parts;
         let batcher = Batcher::new(replica.options().batch_delay_max);

@@ -168,7 +168,7 @@ mod tests {
     use crate::fixtures::follower;
     use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
-    use crate::handle::shared::Shared;
+    use crate::handle::shared::{RequestSender, Shared};
     use replica::NodeConfig;
     use replica::Upgrade;
 
@@ -179,9 +179,10 @@ mod tests {
         let (publisher, status) = StatusPublisher::new(follower(), Upgrade::default());
         let snapshots = Weak::<NoSnapshots>::new();
         let shared = Shared::new(
-            (&identity(), GroupId::ZERO, std::sync::Arc::default()),
-            requests,
-            budget,
+            &identity(),
+            GroupId::ZERO,
+            std::sync::Arc::default(),
+            RequestSender { requests, budget },
             status,
             &options,
             snapshots,

@@ -32,14 +32,21 @@ pub(crate) struct Shared<S: StateMachine> {
     pub(crate) status: SharedStatus,
 }
 
+/// The sending end of a node's request channel, with the budget that limits it.
+pub(crate) struct RequestSender<S: StateMachine> {
+    pub(crate) requests: UnboundedSender<Request<S>>,
+    pub(crate) budget: Arc<Budget<Request<S>>>,
+}
+
 /// Bytes of the budget that each request takes in addition to its payload.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 impl<S: StateMachine> Shared<S> {
     pub(crate) fn new(
-        (identity, group, origin): (&Identity, GroupId, SharedOrigin),
-        requests: UnboundedSender<Request<S>>,
-        budget: Arc<Budget<Request<S>>>,
+        identity: &Identity,
+        group: GroupId,
+        origin: SharedOrigin,
+        sender: RequestSender<S>,
         status: SharedStatus,
         options: &NodeConfig,
         snapshots: Weak<dyn SnapshotStorage>,
@@ -51,8 +58,8 @@ impl<S: StateMachine> Shared<S> {
             group,
             engine: identity.engine,
             snapshots,
-            requests,
-            budget,
+            requests: sender.requests,
+            budget: sender.budget,
             request_bytes_max: options.request_bytes_max,
             command_bytes_max: options.command_bytes_max,
             batch_bytes_max: options.batch_bytes_max(),

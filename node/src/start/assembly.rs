@@ -13,7 +13,7 @@ use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
 use crate::handle::Node;
 use crate::handle::budget::Budget;
-use crate::handle::shared::Shared;
+use crate::handle::shared::{RequestSender, Shared};
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::host::group_setup::Hosting;
 use crate::host::hosted_group::Tenancy;
@@ -75,8 +75,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
         let kept = Arc::downgrade(&snapshots);
         replica.log_time_passes(clock.now(), applier.log_time());
         let setup = WorkerSetup { applier, snapshots, runtime: runtime.clone(), placement, proofreads };
-        let mut worker = WorkerPort::new(setup, threads);
-        worker.0.place().map_err(no_thread)?;
+        let (mut worker, feedback) = WorkerPort::new(setup, threads);
+        worker.place().map_err(no_thread)?;
         let parts = DriverParts {
             tenancy: hosting.map(|hosting| Tenancy::new(hosting.claim, &mut replica)),
             replica,
@@ -87,9 +87,17 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             publisher,
             meter: Meter::new(&identity, group),
         };
-        runtime.spawn(Box::new(Driver::new(parts, worker)).run().in_current_span());
-        let whose = (&identity, group.unwrap_or(GroupId::ZERO), origin);
-        Ok(Node::new(Shared::new(whose, requests, budget, status, &options, kept)))
+        runtime.spawn(Box::new(Driver::new(parts, worker, feedback)).run().in_current_span());
+        let group = group.unwrap_or(GroupId::ZERO);
+        Ok(Node::new(Shared::new(
+            &identity,
+            group,
+            origin,
+            RequestSender { requests, budget },
+            status,
+            &options,
+            kept,
+        )))
     }
 }
 

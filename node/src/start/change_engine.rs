@@ -24,16 +24,18 @@ pub async fn change_engine<Old: Engine, New: Engine>(
     new: (NodeId, impl LogStorage),
 ) -> Result<Index, StartError> {
     let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName { name: cluster.to_owned() })?;
-    let node = new.0;
-    let moved = beside(move || block_on(copy::<Old, New>(cluster, old, new))).await;
+    let ((exporter, old), (node, new)) = (old, new);
+    let moved = beside(move || block_on(copy::<Old, New>(cluster, exporter, old, node, new))).await;
     moved.map_err(|failure| refuse(node, failure.0))?
 }
 
 /// Copies the snapshot. Runs on its own thread, because opening and closing a log block.
 async fn copy<Old: Engine, New: Engine>(
     cluster: ClusterName,
-    (exporter, mut old): (NodeId, impl LogStorage),
-    (node, mut new): (NodeId, impl LogStorage),
+    exporter: NodeId,
+    mut old: impl LogStorage,
+    node: NodeId,
+    mut new: impl LogStorage,
 ) -> Result<Index, StartError> {
     let refuse = |node, problem: &str| refuse(node, problem.to_owned());
     old.attach(&identity(&cluster, exporter, Old::NAME))?;

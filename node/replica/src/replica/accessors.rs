@@ -100,7 +100,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
     /// outstanding.
     pub fn log_time(&self, now: Time) -> Option<LogTime> {
-        self.requests.forwarding.clocks.log_time(now)
+        self.log_clock.log_time(now)
     }
 
     /// Returns the evidence that this node was removed from the cluster, if any.

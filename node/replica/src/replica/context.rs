@@ -50,9 +50,11 @@ const HEAD_BYTES: usize = 160;
 
 impl Context {
     pub(crate) fn new(
-        (identity, origin): (Identity, StoredOrigin),
+        identity: Identity,
+        origin: StoredOrigin,
         options: Arc<NodeConfig>,
-        (can, standing): (Capabilities, EngineStatus),
+        can: Capabilities,
+        standing: EngineStatus,
         now: Time,
     ) -> Self {
         let (notes, scratch) = (Notes::default(), BytesMut::new());
@@ -162,12 +164,7 @@ pub(crate) mod tests {
 
     /// Returns the context of node 1 in a cluster that node `leader` leads.
     pub(crate) fn context(leader: u64) -> Context {
-        Context::new(
-            (identity(), StoredOrigin::default()),
-            Arc::default(),
-            (CAN, led_by(leader, 1)),
-            Time::ZERO,
-        )
+        Context::new(identity(), StoredOrigin::default(), Arc::default(), CAN, led_by(leader, 1), Time::ZERO)
     }
 
     fn led_by(leader: u64, term: u64) -> EngineStatus {

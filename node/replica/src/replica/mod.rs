@@ -40,6 +40,7 @@ use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
 use crate::replica::context::{Context, hand_on};
 use crate::replica::log::LogState;
+use crate::replica::log_time::Clocks;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::quiescence::Activity;
 use crate::replica::requests::Requests;
@@ -75,6 +76,7 @@ pub struct Replica<E: Engine, P, R> {
     log: LogState<E::Message>,
     apply: Apply,
     requests: Requests<P, R>,
+    log_clock: Clocks,
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
     rollback: RollbackGuard,

@@ -44,8 +44,6 @@ impl<P, R> Default for Outputs<P, R> {
     }
 }
 
-impl<P, R> Outputs<P, R> {}
-
 /// An infrequent action that a replica requests from its driver.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {

@@ -1,13 +1,12 @@
 //! The methods of [`Replica`] that propose queued commands, request read indexes, and accept forwarded proposals on the leader.
 
-use consensus_api::{Engine, Entry, Error, Event, Generation, Index, NodeId, ReadId, SendError, Time};
+use consensus_api::{Engine, Entry, Error, Event, Generation, NodeId, ReadId, SendError, Time};
 
 use crate::message::attachment::Attachment;
-use crate::message::peer_message::{ClockMessage, ForwardRefusal, NodeMessage, PeerMessage};
+use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
 use crate::replica::Replica;
-use crate::replica::log_time::{time_tick, timed};
+use crate::replica::log_time::timed;
 use crate::replica::requests::forwarding::{is_sound, refuse};
-use crate::replica::requests::proposals::Unawaited;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a reachable leader they stay queued.
@@ -27,7 +26,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if E::CAPABILITIES.leader && self.requests.proposals.waits_for_earlier(generation) {
                 return;
             }
-            let Some(time) = self.requests.forwarding.time_of_entries(leader, &self.cx) else { return };
+            let log_time = self.log_clock.log_time(self.cx.now);
+            let Some(time) = self.requests.forwarding.time_of_entries(leader, log_time, &self.cx) else {
+                return;
+            };
             let Some(entry) = self.requests.proposals.next_entry(time, generation) else {
                 return;
             };
@@ -41,35 +43,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if self.stopped.is_some() || self.cx.standing.generation != generation {
                 return;
             }
-        }
-    }
-
-    /// Advances log time, and queries the other voters' clocks when due.
-    #[inline]
-    pub(crate) fn exchange_clocks(&mut self) {
-        let timing = self.cx.options.timing();
-        // A leaderless engine has no election to wait for first, so the other voters get more time to respond.
-        let patience = if E::CAPABILITIES.leader {
-            timing.election_timeout_min
-        } else {
-            timing.election_timeout_max * 2
-        };
-        let (members, may_have_sessions) = (self.engine.membership(), self.apply.snapshot > Index::ZERO);
-        let clocks = &mut self.requests.forwarding.clocks;
-        if clocks.exchange(members, (patience, may_have_sessions), &mut self.cx) {
-            self.requests.proposals.push_unawaited(self.cx.now, Unawaited::TimeTick, time_tick());
-        }
-    }
-
-    /// Handles a clock query or reading. If this node is the leader and its clock is skewed, transfers leadership to the sender.
-    pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
-        if !self.members.admin.checks.is_empty() {
-            self.members.admin.checks.receive(from, message, &self.cx);
-        }
-        let can_hand_over = E::CAPABILITIES.leadership_transfer && !self.members.admin.handing_over;
-        let (members, clocks) = (self.engine.membership(), &mut self.requests.forwarding.clocks);
-        if clocks.hear((from, message), members, can_hand_over, &mut self.cx) {
-            self.hand_over_to(Some(from));
         }
     }
 
@@ -95,7 +68,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         // Log time is unknown for a moment after startup. The sender retries.
-        let time = self.requests.forwarding.clocks.log_time(self.cx.now);
+        let time = self.log_clock.log_time(self.cx.now);
         // A removed member may not know yet that it was removed.
         let Some(time) = time.filter(|_| members.contains(from)) else {
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);

@@ -12,6 +12,7 @@ use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
+use crate::replica::log_time::Clocks;
 use crate::replica::members::Members;
 use crate::replica::members::bootstrap::Bootstrap;
 use crate::replica::members::steady::WatchedMembers;
@@ -82,12 +83,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         note_membership(&outline, &initial_members, &mut notes);
         let (marked, restored) = check_snapshot(identity.node, &outline, snapshot.as_ref())?;
         let engine = E::recover(setup, &outline)?;
-        let members = (&identity, &*options, &initial_members);
-        let members = Members::recover(members, (&outline, is_substitute), snapshot.as_ref(), bootstrap);
+        let members = Members::recover(
+            &identity,
+            &options,
+            &initial_members,
+            &outline,
+            is_substitute,
+            snapshot.as_ref(),
+            bootstrap,
+        );
         let mut replica = Self {
             log: LogState::new(&options, engine.standing().commit, outline.compacted),
             apply: Apply::recover(&options, restored),
             requests: Requests::new(&identity, &options),
+            log_clock: Clocks::default(),
             transfers: SnapshotTransfers::new(options.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
@@ -97,7 +106,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             out: Outputs::default(),
             cx: Context {
                 is_hosted,
-                ..Context::new((identity, origin), options, (E::CAPABILITIES, engine.standing()), now)
+                ..Context::new(identity, origin, options, E::CAPABILITIES, engine.standing(), now)
             },
             engine,
             effects,

@@ -120,7 +120,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Records the state that an incoming engine message asserts. Returns whether the engine may get the message.
     #[inline]
-    pub(super) fn witness(&mut self, (from, store): (NodeId, StoreId), message: &E::Message) -> bool {
+    pub(super) fn witness(&mut self, from: NodeId, store: StoreId, message: &E::Message) -> bool {
         let now = self.cx.now;
         let peer = self.witnessed(from, store);
         if now < peer.doubted_until {
@@ -136,7 +136,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Handles the history that a member sends of its store.
     #[cold]
-    pub(super) fn history_received(&mut self, (from, store): (NodeId, StoreId), body: Attachment) {
+    pub(super) fn history_received(&mut self, from: NodeId, store: StoreId, body: Attachment) {
         let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
             return self.note(format!("node {from} sent an invalid history of its disk"));
         };
@@ -165,7 +165,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // No vote or acknowledgement may be sent from now on.
         self.cx.frames.clear();
         self.log.writes.drop_held();
-        self.stop(rolled_back((self.cx.identity.node, history.recovered), (witness, seen)));
+        self.stop(rolled_back(self.cx.identity.node, history.recovered, witness, seen));
     }
 
     #[cold]
@@ -223,7 +223,7 @@ fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
     Some(states)
 }
 
-fn rolled_back((node, recovered): (NodeId, DurableState), (witness, seen): (NodeId, DurableState)) -> String {
+fn rolled_back(node: NodeId, recovered: DurableState, witness: NodeId, seen: DurableState) -> String {
     let describe = |DurableState { generation, index }| match index {
         Index::ZERO | Index(u64::MAX) => format!("term or ballot {}", generation.round),
         index => format!("entry {index} in term or ballot {}", generation.round),

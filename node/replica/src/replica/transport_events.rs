@@ -63,16 +63,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::Engine(message)
                 if self.members.is_steady() && self.engine.membership().store(from) == Some(store) =>
             {
-                self.engine_message((from, store), message, attachment); // the common case
+                self.engine_message(from, store, message, attachment); // the common case
             }
-            message => self.any_message((from, store), message, attachment),
+            message => self.any_message(from, store, message, attachment),
         }
     }
 
     /// Handles a message from a store that has not been checked yet.
     fn any_message(
         &mut self,
-        (from, store): (NodeId, StoreId),
+        from: NodeId,
+        store: StoreId,
         message: PeerMessage<E::Message>,
         attachment: Attachment,
     ) {
@@ -80,7 +81,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         match message {
             PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
                 match Hello::of(attachment) {
-                    Ok(hello) => self.handshake_message((from, store), &message, hello),
+                    Ok(hello) => self.handshake_message(from, store, &message, hello),
                     Err(_) => self.note(format!("node {from} sent an invalid frame: its hello is cut short")),
                 }
             }
@@ -91,16 +92,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::DurableStates { of } if of != store => {
                 self.seen_state_received(from, of, attachment);
             }
-            PeerMessage::Readmit { lost } => self.members.readmit(from, (lost, store), in_force, cx),
+            PeerMessage::Readmit { lost } => self.members.readmit(from, lost, store, in_force, cx),
             _ if self.members.is_steady() && in_force.store(from) == Some(store) => {
-                self.member_message((from, store), message, attachment);
+                self.member_message(from, store, message, attachment);
             }
             // A store that is still bootstrapping ignores the messages between members.
             _ if self.members.bootstrap.is_some() => {}
-            message if self.members.is_of_cluster((from, store), in_force, cx) => {
+            message if self.members.is_of_cluster(from, store, in_force, cx) => {
                 if self.members.admits(from, store, in_force, cx) {
                     self.record_store(from, store);
-                    self.member_message((from, store), message, attachment);
+                    self.member_message(from, store, message, attachment);
                 }
             }
             message => {
@@ -117,7 +118,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 let is_checked = cx.origin.get().is_none() || in_force.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
                 if is_checked && self.members.admits(from, store, in_force, cx) && message.is_discovery() {
-                    self.member_message((from, store), message, attachment);
+                    self.member_message(from, store, message, attachment);
                 }
             }
         }
@@ -126,26 +127,27 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles a handshake message, with the sender's hello.
     fn handshake_message(
         &mut self,
-        peer: (NodeId, StoreId),
+        from: NodeId,
+        store: StoreId,
         message: &PeerMessage<E::Message>,
         hello: Option<Hello>,
     ) {
         if let PeerMessage::StoreVerdict { asked, verdict } = *message {
-            return self.verdict_received(peer, (asked, verdict), hello);
+            return self.verdict_received(from, store, asked, verdict, hello);
         }
         if matches!(message, PeerMessage::StoreQuery) {
             let reached = self.apply.queue.next().prev();
-            self.members.store_queried(peer, (self.engine.membership(), reached), &mut self.cx);
+            self.members.store_queried(from, store, self.engine.membership(), reached, &mut self.cx);
         }
         let is_empty = self.engine.membership().members().next().is_none();
-        let is_undecided = self.hello_received(peer, (hello, None)) == Relation::Undecided;
+        let is_undecided = self.hello_received(from, store, hello, None) == Relation::Undecided;
         // An empty node needs a verdict to join. It queries only a cluster member, so that 2 empty nodes do not query each other in a loop.
         if is_empty
             && is_undecided
             && hello.is_some_and(|hello| hello.origin.is_some() && !hello.is_empty)
             && matches!(message, PeerMessage::StoreQuery)
         {
-            self.members.query_store(peer.0, &mut self.cx);
+            self.members.query_store(from, &mut self.cx);
         }
     }
 
@@ -164,18 +166,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles a message from an accepted store of a member.
     fn member_message(
         &mut self,
-        (from, store): (NodeId, StoreId),
+        from: NodeId,
+        store: StoreId,
         message: PeerMessage<E::Message>,
         attachment: Attachment,
     ) {
         let own = self.cx.identity.incarnation;
         let (in_force, cx) = (self.engine.membership(), &mut self.cx);
         match message {
-            PeerMessage::Engine(message) => self.engine_message((from, store), message, attachment),
+            PeerMessage::Engine(message) => self.engine_message(from, store, message, attachment),
             PeerMessage::Forward { generation } => self.forwarded(generation, from, attachment),
             PeerMessage::ForwardRefused { incarnation, sequence, reason } => {
                 if incarnation == own {
-                    self.requests.forward_refused((sequence, reason), cx);
+                    self.requests.forward_refused(sequence, reason, cx);
                 }
             }
             PeerMessage::Read { incarnation, id, lease } => {
@@ -202,21 +205,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             PeerMessage::Chunk { mark, total, offset } => {
                 let chunk = Chunk { mark, total, offset, bytes: attachment.into_bytes() };
-                self.transfers.receive((from, store), chunk, self.log.commit, cx);
+                self.transfers.receive(from, store, chunk, self.log.commit, cx);
             }
             PeerMessage::ChunkTaken { index, offset } => self.chunk_taken(from, index, offset),
             PeerMessage::SnapshotDelegated { to, least } => self.snapshot_delegated(from, to, least),
             PeerMessage::SnapshotProgress { to, progress } => {
-                if let Some(upto) = self.transfers.reported(from, (to, progress), cx) {
+                if let Some(upto) = self.transfers.reported(from, to, progress, cx) {
                     self.snapshot_sent(to, Some(upto));
                 }
             }
-            PeerMessage::DurableStates { .. } => self.history_received((from, store), attachment),
+            PeerMessage::DurableStates { .. } => self.history_received(from, store, attachment),
             PeerMessage::MembersWanted => self.members.peers.send_addresses(from, in_force, cx),
             PeerMessage::Members(members) => self.members.peers.hear(from, &members, in_force, cx),
             PeerMessage::PayloadSchema(form) => self.members.versions.forms.learn(self.cx.now, from, form),
             PeerMessage::Version { version, asks, form } => {
-                self.members.version_received(from, (version, form, asks), cx);
+                self.members.version_received(from, version, form, asks, cx);
             }
             PeerMessage::StoreQuery
             | PeerMessage::Hello
@@ -226,13 +229,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    fn engine_message(
-        &mut self,
-        (from, store): (NodeId, StoreId),
-        message: E::Message,
-        attachment: Attachment,
-    ) {
-        if !self.witness((from, store), &message) {
+    fn engine_message(&mut self, from: NodeId, store: StoreId, message: E::Message, attachment: Attachment) {
+        if !self.witness(from, store, &message) {
             return;
         }
         if attachment.len() == 0 {

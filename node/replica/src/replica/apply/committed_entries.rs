@@ -41,7 +41,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if !self.members.is_steady() {
                 self.members.removal.reached(self.cx.now, next);
             }
-            self.requests.forwarding.clocks.pass_entry(self.cx.now, &entry);
+            self.log_clock.pass_entry(self.cx.now, &entry);
             if let Some(version) = ClusterVersion::agreed_in(&entry) {
                 ClusterVersion::cluster_id_in(&entry)
                     .into_iter()
@@ -97,7 +97,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Reports that an entry or a snapshot has the log time `time`.
     pub fn log_time_passes(&mut self, now: Time, time: LogTime) {
-        self.requests.forwarding.clocks.pass(now, time);
+        self.log_clock.pass(now, time);
     }
 
     /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it covers them. `ticket` is returned in

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Commands, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, SessionId, SessionOp,
-    Time, record,
+    Commands, Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, SessionId,
+    SessionOp, Time, record,
 };
 
 use crate::message::peer_message::{ClockMessage, PeerMessage};
+use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::log_time::timekeeper::Timekeeper;
+use crate::replica::requests::proposals::Unawaited;
 
 /// Interval between polls of the voters' clocks, in heartbeats.
 const ASKED_EVERY: u32 = 20;
@@ -80,10 +82,11 @@ impl Clocks {
     pub(crate) fn exchange(
         &mut self,
         members: &Membership,
-        (patience, may_have_sessions): (Duration, bool),
+        patience: Duration,
+        may_have_sessions: bool,
         cx: &mut Context,
     ) -> bool {
-        self.keeper.advance((cx.now, cx.wall), members, cx.identity.node, patience);
+        self.keeper.advance(cx.now, cx.wall, members, cx.identity.node, patience);
         if cx.now < self.ask_at && !(cx.leads() && self.asked_for < cx.standing.generation) {
             return false;
         }
@@ -138,7 +141,8 @@ impl Clocks {
     /// correct and this node's clock is skewed. Returns `false` unless `can_transfer` is set.
     pub(crate) fn hear(
         &mut self,
-        (from, message): (NodeId, ClockMessage),
+        from: NodeId,
+        message: ClockMessage,
         members: &Membership,
         can_hand_over: bool,
         cx: &mut Context,
@@ -157,7 +161,7 @@ impl Clocks {
             }
             ClockMessage::Reading { asked, reading, .. } => {
                 self.keeper.hear(from, asked, cx.now, reading);
-                let errors = self.keeper.errors((cx.now, cx.wall), members, from);
+                let errors = self.keeper.errors(cx.now, cx.wall, members, from);
                 let is_other_right = self.judge_own(errors, cx);
                 is_other_right && self.asks_another_to_lead(can_hand_over, cx)
             }
@@ -204,18 +208,50 @@ impl Clocks {
     }
 }
 
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Advances log time, and queries the other voters' clocks when due.
+    #[inline]
+    pub(crate) fn exchange_clocks(&mut self) {
+        let timing = self.cx.options.timing();
+        // A leaderless engine has no election to wait for first, so the other voters get more time to respond.
+        let patience = if E::CAPABILITIES.leader {
+            timing.election_timeout_min
+        } else {
+            timing.election_timeout_max * 2
+        };
+        let (members, may_have_sessions) = (self.engine.membership(), self.apply.snapshot > Index::ZERO);
+        if self.log_clock.exchange(members, patience, may_have_sessions, &mut self.cx) {
+            self.requests.proposals.push_unawaited(self.cx.now, Unawaited::TimeTick, time_tick());
+        }
+    }
+
+    /// Handles a clock query or reading. If this node is the leader and its clock is skewed, transfers leadership to the sender.
+    pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
+        if !self.members.admin.checks.is_empty() {
+            self.members.admin.checks.receive(from, message, &self.cx);
+        }
+        let can_hand_over = E::CAPABILITIES.leadership_transfer && !self.members.admin.handing_over;
+        let members = self.engine.membership();
+        if self.log_clock.hear(from, message, members, can_hand_over, &mut self.cx) {
+            self.hand_over_to(Some(from));
+        }
+    }
+}
+
 /// Returns the body of a *time tick*, an entry that only advances log time. It closes a session that never existed, so release 0.1.0 also
 /// removes expired sessions when it applies the entry.
-pub(crate) fn time_tick() -> Bytes {
+fn time_tick() -> Bytes {
     let mut body = BytesMut::new();
     // The command is small, so this cannot fail.
     let _ = Commands::push_in_session(&mut body, &NO_SESSION, &[]);
     body.freeze()
 }
 
+/// The operation of a time tick, which closes a session that never existed.
 const NO_SESSION: SessionOp = SessionOp::Close { session: SessionId { index: Index::ZERO, offset: 0 } };
 
-pub(crate) fn is_time_tick(entry: &Entry) -> bool {
+/// Returns whether `entry` is a [time tick](time_tick).
+fn is_time_tick(entry: &Entry) -> bool {
     entry.kind == EntryKind::Sessions && entry.count == 1 && entry.body == time_tick()
 }
 

@@ -142,19 +142,20 @@ impl Timekeeper {
     /// majority has reported, which should be before any member becomes the leader.
     pub(crate) fn advance(
         &mut self,
-        (now, wall): (Time, LogTime),
+        now: Time,
+        wall: LogTime,
         members: &Membership,
         node: NodeId,
         patience: Duration,
     ) {
         self.node = node;
         if self.log.is_none() || now >= self.corrected + STEP || self.has_news {
-            self.correct((now, wall), members, patience);
+            self.correct(now, wall, members, patience);
         }
     }
 
     #[cold]
-    fn correct(&mut self, (now, wall): (Time, LogTime), members: &Membership, patience: Duration) {
+    fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, patience: Duration) {
         let passed = now.since(self.corrected);
         (self.corrected, self.has_news) = (now, false);
         self.wall = Offset::of(wall, now);
@@ -214,7 +215,8 @@ impl Timekeeper {
     /// Returns `None` while too few voters have reported to determine which clock is wrong.
     pub(crate) fn errors(
         &mut self,
-        (now, wall): (Time, LogTime),
+        now: Time,
+        wall: LogTime,
         members: &Membership,
         other: NodeId,
     ) -> Option<(i64, i64)> {

@@ -124,7 +124,8 @@ impl AdminRequests {
     /// Accepts an admin request, unless the engine does not support it or too many are pending. `ticket` is returned with the outcome.
     pub(crate) fn take(
         &mut self,
-        (request, is_forced): (AdminRequest, bool),
+        request: AdminRequest,
+        is_forced: bool,
         ticket: u64,
         in_force: &Membership,
         cx: &mut Context,
@@ -139,7 +140,7 @@ impl AdminRequests {
         let refusal = unsupported.or_else(too_long).or_else(too_many);
         match refusal {
             Some(reason) => cx.actions.push(Action::AnswerAdmin(ticket, Err(Error::Refused { reason }))),
-            None => self.queue((request, is_forced), ticket, cx),
+            None => self.queue(request, is_forced, ticket, cx),
         }
     }
 
@@ -148,7 +149,7 @@ impl AdminRequests {
         self.waiting.len() < WAITING_MAX
     }
 
-    pub(crate) fn queue(&mut self, (request, is_forced): (AdminRequest, bool), ticket: u64, cx: &Context) {
+    pub(crate) fn queue(&mut self, request: AdminRequest, is_forced: bool, ticket: u64, cx: &Context) {
         debug_assert!(self.has_room(), "more admin requests wait than a node may have");
         let patience = match request {
             AdminRequest::Transfer { .. } => cx.options.request_deadline,
@@ -323,7 +324,7 @@ mod tests {
     /// Returns a node that has forwarded 1 request to the leader, with the request's sequence number.
     fn handed() -> (AdminRequests, u64, Context) {
         let (mut requests, mut cx) = (AdminRequests::new(), context(2));
-        requests.queue((AdminRequest::Promote { node: NodeId(3) }, false), 7, &cx);
+        requests.queue(AdminRequest::Promote { node: NodeId(3) }, false, 7, &cx);
         let sequence = requests.run(&Membership::default(), None, &mut cx)[0];
         assert_eq!(requests.hand_to_leader(sequence, &mut cx), None);
         (requests, sequence, cx)

@@ -284,8 +284,10 @@ impl<O: Clone> Members<O> {
     /// Responds to a store query from node `from`. `as_of` is the last entry that this node has reached.
     pub(crate) fn store_queried(
         &mut self,
-        (from, store): (NodeId, StoreId),
-        (in_force, as_of): (&Membership, Index),
+        from: NodeId,
+        store: StoreId,
+        in_force: &Membership,
+        as_of: Index,
         cx: &mut Context,
     ) {
         let mut asks_back = false;
@@ -330,8 +332,10 @@ impl<O: Clone> Members<O> {
     /// added.
     pub(crate) fn verdict_in_bootstrap(
         &mut self,
-        (from, store): (NodeId, StoreId),
-        (verdict, hello): (StoreVerdict, Option<Hello>),
+        from: NodeId,
+        store: StoreId,
+        verdict: StoreVerdict,
+        hello: Option<Hello>,
         in_force: &Membership,
         cx: &mut Context,
     ) -> bool {
@@ -355,11 +359,11 @@ impl<O: Clone> Members<O> {
                 bootstrap.bootstrapped_by = Some(from);
                 bootstrap.meets(from, store, hello);
             }
-            StoreVerdict::KnownBy(known) => self.is_refused((from, store), known, in_force, cx),
+            StoreVerdict::KnownBy(known) => self.is_refused(from, store, known, in_force, cx),
             StoreVerdict::Awaited => return true,
             // The sender is also bootstrapping, or knows of no committed entry in its cluster.
             StoreVerdict::Unknown { as_of: Index::ZERO } => bootstrap.differs = Some(from),
-            StoreVerdict::Unknown { .. } => self.is_refused((from, store), StoreId::default(), in_force, cx),
+            StoreVerdict::Unknown { .. } => self.is_refused(from, store, StoreId::default(), in_force, cx),
             StoreVerdict::KnownSince { .. } => {} // sent only to a node that rejects stores, which a bootstrapping node never does
         }
         false

@@ -97,20 +97,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(crate) fn review_members(&mut self) {
         let in_force = self.engine.membership();
-        self.members.peers.update(self.cx.now, (in_force, self.log.commit), &mut self.cx.actions);
+        self.members.peers.update(self.cx.now, in_force, self.log.commit, &mut self.cx.actions);
         self.members.review(in_force, &self.cx);
     }
 
     /// Submits an admin request. `ticket` is returned with the outcome in [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
     pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
-        self.members.admin.take(request.split_forced(), ticket, self.engine.membership(), &mut self.cx);
+        let (request, is_forced) = request.split_forced();
+        self.members.admin.take(request, is_forced, ticket, self.engine.membership(), &mut self.cx);
     }
 
     /// Submits an admin request like [`administer`](Self::administer), but skips the check that a quorum of the new voters is reachable.
     pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
-        self.members.admin.take((request, true), ticket, self.engine.membership(), &mut self.cx);
+        self.members.admin.take(request, true, ticket, self.engine.membership(), &mut self.cx);
     }
 
     /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests that have timed out.
@@ -169,7 +170,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                         return self.step(Event::ChangeMembership { proposal: id, membership: next });
                     }
                     Verdict::Pending => {
-                        if self.members.admin.checks.keep(check, (in_force, &next), &mut self.cx) {
+                        if self.members.admin.checks.keep(check, in_force, &next, &mut self.cx) {
                             return;
                         }
                         AdminOutcome::NotTaken

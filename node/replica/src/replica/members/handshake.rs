@@ -47,7 +47,8 @@ impl<O: Clone> Members<O> {
     /// Returns whether the store of `peer` is known to belong to the cluster.
     pub(crate) fn is_of_cluster(
         &self,
-        (peer, store): (NodeId, StoreId),
+        peer: NodeId,
+        store: StoreId,
         in_force: &Membership,
         cx: &Context,
     ) -> bool {
@@ -84,8 +85,10 @@ impl<O: Clone> Members<O> {
     /// cluster's origin.
     pub(crate) fn handshake(
         &mut self,
-        (peer, store): (NodeId, StoreId),
-        (hello, verdict): (Option<Hello>, Option<StoreVerdict>),
+        peer: NodeId,
+        store: StoreId,
+        hello: Option<Hello>,
+        verdict: Option<StoreVerdict>,
         in_force: &Membership,
         cx: &mut Context,
     ) -> Relation {
@@ -105,7 +108,7 @@ impl<O: Clone> Members<O> {
                 self.send_hello(peer, &PeerMessage::Hello, cx);
             }
             (Relation::OtherCluster, _) if is_news => {
-                self.stores.refuse_quietly((peer, store), in_force);
+                self.stores.refuse_quietly(peer, store, in_force);
                 cx.note(other_cluster(peer, own.origin.map(|own| own.id), other.map(|other| other.id)));
             }
             _ => {}

@@ -140,27 +140,29 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles a peer's hello and its optional verdict. Returns the result of the handshake.
     pub(crate) fn hello_received(
         &mut self,
-        peer: (NodeId, StoreId),
-        told: (Option<Hello>, Option<StoreVerdict>),
+        peer: NodeId,
+        store: StoreId,
+        hello: Option<Hello>,
+        verdict: Option<StoreVerdict>,
     ) -> Relation {
         if self.members.is_bootstrapping() {
             return Relation::Undecided;
         }
         let in_force = self.engine.membership();
-        let was_known = self.members.is_of_cluster(peer, in_force, &self.cx);
-        let relation = self.members.handshake(peer, told, in_force, &mut self.cx);
+        let was_known = self.members.is_of_cluster(peer, store, in_force, &self.cx);
+        let relation = self.members.handshake(peer, store, hello, verdict, in_force, &mut self.cx);
         if relation == Relation::Undecided
-            && told.0.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
+            && hello.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
         {
             // An empty node sends no other message, so only this check detects a member that has lost its data.
-            self.members.admits(peer.0, peer.1, in_force, &mut self.cx);
+            self.members.admits(peer, store, in_force, &mut self.cx);
         }
         self.store_origin();
         if relation == Relation::SameCluster && !was_known {
-            self.record_store(peer.0, peer.1);
+            self.record_store(peer, store);
             if self.cx.standing.leader == Some(self.cx.identity.node) {
                 // The peer has dropped all messages that it received before the handshake.
-                self.step(Event::Connected(peer.0));
+                self.step(Event::Connected(peer));
             }
         }
         relation
@@ -169,23 +171,34 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles a peer's verdict on the store `asked`.
     pub(crate) fn verdict_received(
         &mut self,
-        peer: (NodeId, StoreId),
-        (asked, verdict): (StoreId, StoreVerdict),
+        peer: NodeId,
+        store: StoreId,
+        asked: StoreId,
+        verdict: StoreVerdict,
         hello: Option<Hello>,
     ) {
         if asked != self.cx.identity.store {
             return; // for an earlier store, or for a copy of this node
         }
         if !self.members.is_bootstrapping() {
-            let relation = self.hello_received(peer, (hello, Some(verdict)));
+            let relation = self.hello_received(peer, store, hello, Some(verdict));
             return self.members.verdict_for_member(
                 peer,
-                (verdict, relation),
+                store,
+                verdict,
+                relation,
                 self.engine.membership(),
                 &mut self.cx,
             );
         }
-        if self.members.verdict_in_bootstrap(peer, (verdict, hello), self.engine.membership(), &mut self.cx) {
+        if self.members.verdict_in_bootstrap(
+            peer,
+            store,
+            verdict,
+            hello,
+            self.engine.membership(),
+            &mut self.cx,
+        ) {
             if let Some(origin) = hello.and_then(|hello| hello.origin) {
                 self.cx.origin.shared.get_or_init(|| origin);
             }

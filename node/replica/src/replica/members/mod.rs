@@ -44,8 +44,11 @@ pub(crate) struct Members<O> {
 
 impl<O> Members<O> {
     pub(crate) fn recover(
-        (identity, options, initial_members): (&Identity, &NodeConfig, &Membership),
-        (outline, is_substitute): (&LogSummary, bool),
+        identity: &Identity,
+        options: &NodeConfig,
+        initial_members: &Membership,
+        outline: &LogSummary,
+        is_substitute: bool,
         snapshot: Option<&SnapshotMark>,
         bootstrap: Option<Box<Bootstrap<O>>>,
     ) -> Self {
@@ -73,14 +76,16 @@ impl<O> Members<O> {
     pub(crate) fn version_received(
         &mut self,
         from: NodeId,
-        told: (ClusterVersion, u32, bool),
+        version: ClusterVersion,
+        form: u32,
+        asks: bool,
         cx: &mut Context,
     ) {
         self.peers.records.version_received(from);
-        if cx.origin.get().is_some() && !told.0.has_cluster_ids() {
+        if cx.origin.get().is_some() && !version.has_cluster_ids() {
             cx.note(format!("node {from} runs a version before 0.1.2, which cannot be a member of a cluster that has an ID; upgrade it"));
         }
-        if self.versions.hear(from, told, cx) {
+        if self.versions.hear(from, version, form, asks, cx) {
             self.peers.discovery.ask(cx.now);
         }
     }

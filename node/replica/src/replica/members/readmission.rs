@@ -28,7 +28,8 @@ impl<O> Members<O> {
     pub(crate) fn readmit(
         &mut self,
         node: NodeId,
-        (lost, store): (StoreId, StoreId),
+        lost: StoreId,
+        store: StoreId,
         in_force: &Membership,
         cx: &Context,
     ) {
@@ -49,7 +50,7 @@ impl<O> Members<O> {
     fn ask_once(&mut self, request: AdminRequest, cx: &Context) {
         // A dropped request does no harm, because the requesting node repeats it.
         if self.admin.has_room() && !self.admin.waits_for(&request) {
-            self.admin.queue((request, false), NO_CALLER, cx);
+            self.admin.queue(request, false, NO_CALLER, cx);
         }
     }
 }

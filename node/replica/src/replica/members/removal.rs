@@ -39,7 +39,7 @@ pub(crate) struct RemovalDetector {
 impl RemovalDetector {
     /// Returns a detector that starts from the membership `members` at index `at`. `is_initial` says whether this node is an initial
     /// member.
-    fn new(me: NodeId, (at, members): (Index, Membership), is_initial: bool) -> Self {
+    fn new(me: NodeId, at: Index, members: Membership, is_initial: bool) -> Self {
         let was_member = is_initial || members.contains(me);
         let returns = members.returns(me);
         let (removed, ask_at) = (None, None);
@@ -66,7 +66,7 @@ impl RemovalDetector {
         outline: &LogSummary,
     ) -> Self {
         let begins = snapshot.or(outline.snapshot.as_ref()).cloned().unwrap_or_default();
-        Self::new(me, (begins.index, begins.membership), initial.contains(me))
+        Self::new(me, begins.index, begins.membership, initial.contains(me))
     }
 
     pub(crate) const fn next_deadline(&self) -> Time {
@@ -84,7 +84,7 @@ impl RemovalDetector {
 
     /// Resets the detector after the bootstrap. With an empty membership, the node waits to be added, and does not count as removed.
     pub(crate) fn begin(&mut self, members: Membership) {
-        *self = Self::new(self.me, (Index::ZERO, members), false);
+        *self = Self::new(self.me, Index::ZERO, members, false);
     }
 
     /// Records the membership that entry `at` commits.
@@ -220,7 +220,7 @@ mod tests {
     use crate::fixtures::voters;
 
     fn third() -> RemovalDetector {
-        RemovalDetector::new(NodeId(3), (Index(10), voters(&[1, 2, 3])), true)
+        RemovalDetector::new(NodeId(3), Index(10), voters(&[1, 2, 3]), true)
     }
 
     #[test]
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn who_was_never_a_member_was_not_removed() {
-        let mut detector = RemovalDetector::new(NodeId(4), (Index(0), Membership::default()), false);
+        let mut detector = RemovalDetector::new(NodeId(4), Index(0), Membership::default(), false);
         detector.learn(Time(1), Index(10), voters(&[1, 2, 3]));
         assert_eq!(detector.removed, None, "it is on its way to the entry that adds it");
     }

@@ -46,7 +46,7 @@ impl StoreGuard {
     }
 
     /// Lists a store of another cluster as rejected, without a warning, if it sends as a member that has another store.
-    pub(super) fn refuse_quietly(&mut self, (node, found): (NodeId, StoreId), in_force: &Membership) {
+    pub(super) fn refuse_quietly(&mut self, node: NodeId, found: StoreId, in_force: &Membership) {
         if let Some(known) = in_force.store(node) {
             self.refused.insert(node, StoreRefusal { node, known, found });
         }
@@ -95,8 +95,10 @@ impl<O: Clone> Members<O> {
     /// Handles a verdict on this node's store, outside the bootstrap.
     pub(crate) fn verdict_for_member(
         &mut self,
-        (from, store): (NodeId, StoreId),
-        (verdict, relation): (StoreVerdict, Relation),
+        from: NodeId,
+        store: StoreId,
+        verdict: StoreVerdict,
+        relation: Relation,
         in_force: &Membership,
         cx: &mut Context,
     ) {
@@ -107,10 +109,10 @@ impl<O: Clone> Members<O> {
             (StoreVerdict::KnownBy(known), _)
                 if !verdict.accepts(cx.identity.store) && (is_empty || relation == Relation::SameCluster) =>
             {
-                self.is_refused((from, store), known, in_force, cx);
+                self.is_refused(from, store, known, in_force, cx);
             }
             (StoreVerdict::KnownSince { as_of }, Relation::SameCluster) => {
-                self.store_recorded_since((from, store), as_of, in_force, cx);
+                self.store_recorded_since(from, store, as_of, in_force, cx);
             }
             (StoreVerdict::Unknown { as_of }, Relation::SameCluster) => {
                 self.removal.reported_unknown(from, as_of, cx);
@@ -130,7 +132,8 @@ impl<O: Clone> Members<O> {
     /// on the old store cannot block the connection.
     pub(crate) fn store_recorded_since(
         &mut self,
-        (member, store): (NodeId, StoreId),
+        member: NodeId,
+        store: StoreId,
         as_of: Index,
         in_force: &Membership,
         cx: &mut Context,
@@ -151,7 +154,8 @@ impl<O: Clone> Members<O> {
     /// Handles a report that node `by` has recorded the store `known` for this node. If `known` is zero, `by` does not know this node.
     pub(crate) fn is_refused(
         &mut self,
-        (by, asked): (NodeId, StoreId),
+        by: NodeId,
+        asked: StoreId,
         known: StoreId,
         in_force: &Membership,
         cx: &mut Context,
@@ -210,13 +214,13 @@ mod tests {
             membership: in_force.clone(),
             ..SnapshotMark::default()
         }));
-        let given = (&cx.identity, &*cx.options, &in_force);
-        let mut members = Members::<()>::recover(given, (&outline, false), None, None);
+        let mut members =
+            Members::<()>::recover(&cx.identity, &cx.options, &in_force, &outline, false, None, None);
         assert!(members.admits(peer, recorded, &in_force, &mut cx));
         assert!(!members.admits(peer, other, &in_force, &mut cx));
         let refusal = StoreRefusal { node: peer, known: recorded, found: other };
         assert_eq!(members.refused_stores(&in_force, &cx), [refusal]);
-        members.store_recorded_since((peer, other), Index(9), &in_force, &mut cx);
+        members.store_recorded_since(peer, other, Index(9), &in_force, &mut cx);
         assert!(members.admits(peer, other, &in_force, &mut cx), "entry 9 may list it");
     }
 }

@@ -63,14 +63,20 @@ impl TransportPeers {
 
     /// Passes membership changes to the transport, and removes peers whose time is over. `commit` is the commit index.
     #[inline]
-    pub(crate) fn update(&mut self, now: Time, in_force: (&Membership, Index), actions: &mut Vec<Action>) {
-        if self.logged.is_some() || !self.leaving.is_empty() || *in_force.0 != self.known {
-            self.follow(now, in_force, actions);
+    pub(crate) fn update(
+        &mut self,
+        now: Time,
+        in_force: &Membership,
+        commit: Index,
+        actions: &mut Vec<Action>,
+    ) {
+        if self.logged.is_some() || !self.leaving.is_empty() || *in_force != self.known {
+            self.follow(now, in_force, commit, actions);
         }
     }
 
     #[cold]
-    fn follow(&mut self, now: Time, (members, commit): (&Membership, Index), actions: &mut Vec<Action>) {
+    fn follow(&mut self, now: Time, members: &Membership, commit: Index, actions: &mut Vec<Action>) {
         self.logged.take_if(|(index, _)| *index <= commit);
         let members = &match &self.logged {
             Some((_, logged)) => with_addresses(members, logged),
@@ -133,7 +139,7 @@ mod tests {
     /// Returns the actions for the transport after an update with `members`.
     fn update(peers: &mut TransportPeers, now: Time, members: &Membership, commit: u64) -> Vec<Action> {
         let mut actions = Vec::new();
-        peers.update(now, (members, Index(commit)), &mut actions);
+        peers.update(now, members, Index(commit), &mut actions);
         actions
     }
 

@@ -180,7 +180,9 @@ impl Versions {
     pub(crate) fn hear(
         &mut self,
         from: NodeId,
-        (version, form, asks): (ClusterVersion, u32, bool),
+        version: ClusterVersion,
+        form: u32,
+        asks: bool,
         cx: &mut Context,
     ) -> bool {
         // Another version of the state machine may have other commands, so its schema is not compared.

@@ -9,7 +9,6 @@ use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::backoff::Pause;
 use crate::replica::context::Context;
-use crate::replica::log_time::Clocks;
 use crate::replica::per_incarnation::PerIncarnation;
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
@@ -23,7 +22,6 @@ pub(crate) struct Forwarding {
     lost: Option<NodeId>,
     /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that if its own clock is behind.
     untimed: Option<Generation>,
-    pub(crate) clocks: Clocks,
 }
 
 impl Forwarding {
@@ -56,13 +54,17 @@ impl Forwarding {
 
     /// Returns the time for new entries, given the current `log_time`. Only the leader needs to know log time, so it gets `None` until
     /// then.
-    pub(crate) fn time_of_entries(&self, leader: NodeId, cx: &Context) -> Option<LogTime> {
-        let time = self.clocks.log_time(cx.now);
+    pub(crate) fn time_of_entries(
+        &self,
+        leader: NodeId,
+        log_time: Option<LogTime>,
+        cx: &Context,
+    ) -> Option<LogTime> {
         if leader == cx.identity.node {
-            return time;
+            return log_time;
         }
         let may_be_given = self.untimed != Some(cx.standing.generation);
-        Some(time.filter(|_| may_be_given).unwrap_or_default())
+        Some(log_time.filter(|_| may_be_given).unwrap_or_default())
     }
 
     /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and each sequence number counts once.

@@ -122,7 +122,7 @@ impl<P, R> Requests<P, R> {
     }
 
     /// Handles the leader's final rejection of a forwarded proposal.
-    pub(crate) fn forward_refused(&mut self, (sequence, reason): (u64, ForwardRefusal), cx: &Context) {
+    pub(crate) fn forward_refused(&mut self, sequence: u64, reason: ForwardRefusal, cx: &Context) {
         match reason {
             ForwardRefusal::NotLeader => self.retry_later(sequence, cx),
             ForwardRefusal::StorageFull => self.proposals.end(sequence, &Error::StorageFull),

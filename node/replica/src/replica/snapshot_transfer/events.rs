@@ -80,7 +80,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     pub(crate) fn chunk_taken(&mut self, from: NodeId, index: Index, offset: u64) {
-        if self.transfers.taken(from, (index, offset), &mut self.cx) {
+        if self.transfers.taken(from, index, offset, &mut self.cx) {
             self.end_transfer(from, Some(index));
         }
     }

@@ -50,14 +50,15 @@ impl SnapshotTransfers {
         if let Some(waiting) =
             self.origin_write.take_if(|write| write.seq <= seq).and_then(|write| write.waiting)
         {
-            self.receive((waiting.from, waiting.store), waiting.chunk, commit, cx);
+            self.receive(waiting.from, waiting.store, waiting.chunk, commit, cx);
         }
     }
 
     /// Handles a snapshot chunk from a peer. `commit` is this node's commit index.
     pub(crate) fn receive(
         &mut self,
-        (from, store): (NodeId, StoreId),
+        from: NodeId,
+        store: StoreId,
         chunk: Chunk,
         commit: Index,
         cx: &mut Context,
@@ -111,7 +112,8 @@ impl SnapshotTransfers {
     pub(crate) fn reported(
         &mut self,
         by: NodeId,
-        (to, progress): (NodeId, TransferProgress),
+        to: NodeId,
+        progress: TransferProgress,
         cx: &mut Context,
     ) -> Option<Index> {
         match progress {
@@ -162,7 +164,7 @@ impl SnapshotTransfers {
     }
 
     /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the transfer is complete.
-    pub(crate) fn taken(&mut self, to: NodeId, (index, offset): (Index, u64), cx: &mut Context) -> bool {
+    pub(crate) fn taken(&mut self, to: NodeId, index: Index, offset: u64, cx: &mut Context) -> bool {
         let is_complete = self.sending.is_complete(to, index, offset);
         if !is_complete {
             read(self.sending.taken(cx.now, to, index, offset), cx);
@@ -201,7 +203,7 @@ mod tests {
         let chunk = Chunk { mark, total: 1, offset: 0, bytes: vec![0].into() };
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.await_origin(WriteSeq(2));
-        transfers.receive((from, store), chunk.clone(), Index::ZERO, &mut cx);
+        transfers.receive(from, store, chunk.clone(), Index::ZERO, &mut cx);
         transfers.durable(WriteSeq(1), Index::ZERO, &mut cx);
         assert!(cx.actions.is_empty());
         transfers.durable(WriteSeq(2), Index::ZERO, &mut cx);
@@ -214,7 +216,7 @@ mod tests {
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.delegate(to, by, Index(9), &mut cx);
         assert!(cx.actions.is_empty() && transfers.needed() == Index(10));
-        assert_eq!(transfers.reported(by, (to, TransferProgress::Failed), &mut cx), None);
+        assert_eq!(transfers.reported(by, to, TransferProgress::Failed, &mut cx), None);
         assert_eq!(cx.actions, [Action::ReadChunk(ChunkRead { to, index: None, offset: 0 })]);
     }
 }

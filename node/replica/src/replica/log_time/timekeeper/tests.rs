@@ -37,7 +37,7 @@ impl World {
     fn pass(&mut self, time: Duration) {
         self.now = self.now + time;
         let wall = self.wall(self.own);
-        self.keeper.advance((self.now, wall), &self.members, NodeId(1), SECOND);
+        self.keeper.advance(self.now, wall, &self.members, NodeId(1), SECOND);
     }
 
     /// Returns the offset of log time from real time, in milliseconds.
@@ -128,7 +128,7 @@ fn an_answer_that_took_long_puts_no_clock_in_the_wrong() {
             world.now = asked + LONG;
             [2, 3].into_iter().for_each(|node| world.keeper.hear(NodeId(node), asked, world.now, reading));
             let (wall, members) = (world.wall(0), &world.members);
-            assert_eq!(world.keeper.errors((world.now, wall), members, NodeId(2)), Some((0, 0)));
+            assert_eq!(world.keeper.errors(world.now, wall, members, NodeId(2)), Some((0, 0)));
             world.pass(STEP);
             assert_eq!(world.ahead(), Some(0));
         }
@@ -224,7 +224,7 @@ fn a_member_knows_that_its_own_clock_is_wrong_when_three_can_be_compared() {
     let errors = |clocks: &[i64]| {
         let mut world = World::begun(clocks);
         let wall = world.wall(clocks[0]);
-        world.keeper.errors((world.now, wall), &world.members, NodeId(2))
+        world.keeper.errors(world.now, wall, &world.members, NodeId(2))
     };
     assert_eq!(errors(&[HOUR, 5, 0]), Some((HOUR - 5, 0)));
     assert_eq!(errors(&[-HOUR, HOUR, 0]), Some((-HOUR, HOUR)));

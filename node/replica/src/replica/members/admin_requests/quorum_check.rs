@@ -84,7 +84,8 @@ impl QuorumChecks {
     pub(crate) fn keep(
         &mut self,
         mut check: QuorumCheck,
-        (current, next): (&Membership, &Membership),
+        current: &Membership,
+        next: &Membership,
         cx: &mut Context,
     ) -> bool {
         if self.checks.len() >= CHECKS_MAX {
