@@ -31,6 +31,7 @@ pub struct ClusterVersion {
 
 impl ClusterVersion {
     /// Returns the version that this build runs with version `machine` of the state machine.
+    #[doc(hidden)]
     pub const fn with_machine(machine: u32) -> Self {
         Self { core: CORE, machine }
     }
@@ -59,6 +60,7 @@ impl ClusterVersion {
     }
 
     /// Fails if a member with this version does not support `agreed`. `what` names the source of `agreed` in the error.
+    #[doc(hidden)]
     pub fn check(self, agreed: Self, what: &str) -> Result<(), Failure> {
         if self.covers(agreed) {
             return Ok(());
@@ -86,6 +88,7 @@ impl ClusterVersion {
     }
 
     /// Decodes the `u32` level and the `u32` state machine version.
+    #[doc(hidden)]
     pub fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
         Ok(Self { core: from.try_get_u32_le()?, machine: from.try_get_u32_le()? })
     }
@@ -142,6 +145,7 @@ pub struct Upgrade {
 impl Upgrade {
     /// Checks whether all members can apply a command that needs version `machine` of the state machine. Returns `None` while the agreement
     /// is pending.
+    #[doc(hidden)]
     pub fn allows(&self, machine: u32) -> Option<Result<(), Error>> {
         if machine <= self.agreed.machine {
             return Some(Ok(()));

@@ -30,6 +30,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Adopts the origin of the node's log. Fails if the snapshot or the state machine's persistent data belongs to another cluster.
+    #[doc(hidden)]
     pub fn share_origin(&mut self, of_log: &SharedOrigin) -> Result<(), Failure> {
         let of_snapshot = std::mem::replace(&mut self.origin, of_log.clone());
         if let Some(origin) = of_snapshot.get() {
@@ -55,6 +56,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new cluster.
+    #[doc(hidden)]
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
         self.label_machine()

@@ -21,6 +21,7 @@ pub struct PointInTime<T> {
 
 impl<T> PointInTime<T> {
     /// Makes [`write_to`](Self::write_to) verify the snapshot at any size.
+    #[doc(hidden)]
     #[must_use]
     pub fn proofread_any_size(self) -> Self {
         Self { proofreading: Proofreading { any_size: true, ..self.proofreading }, ..self }

@@ -146,6 +146,7 @@ impl AdminRequest {
 
     /// Returns a request that replaces the membership without a quorum check. Between the handle and the replica, the request is marked by
     /// a reserved effective index. Callers cannot set that index, because only engines choose it.
+    #[doc(hidden)]
     pub fn forced(membership: Membership) -> Result<Self, MembershipError> {
         Ok(Self::Replace { membership: membership.with_effect_from([], FORCED_MARK)? })
     }

@@ -22,6 +22,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether the log's backlog is so large that the driver should stop receiving frames.
+    #[doc(hidden)]
     pub fn is_log_behind(&self) -> bool {
         self.log.writes.is_behind()
     }
@@ -43,11 +44,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the time that the last call passed.
+    #[doc(hidden)]
     pub const fn now(&self) -> Time {
         self.cx.now
     }
 
     /// Returns the node's options.
+    #[doc(hidden)]
     pub fn options(&self) -> &NodeConfig {
         &self.cx.options
     }
@@ -120,6 +123,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns a counter that increases whenever [`upgrade`](Self::upgrade) changes.
+    #[doc(hidden)]
     pub fn upgrade_changes(&self) -> u64 {
         self.members.upgrade_changes()
     }

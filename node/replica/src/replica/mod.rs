@@ -247,6 +247,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the outputs with the failures and the actions collected, but not the frames.
+    #[doc(hidden)]
     pub fn rare_outputs(&mut self) -> &mut Outputs<P, R> {
         hand_on(&mut self.cx.actions, &mut self.out.actions);
         hand_on(&mut self.requests.proposals.failed, &mut self.out.failed);
@@ -255,11 +256,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the outputs without collecting anything. The next write, the apply work and the reads are always complete in them.
+    #[doc(hidden)]
     pub const fn work(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
     }
 
     /// Returns the frames to send. Use either this method or [`outputs`](Self::outputs) to get frames.
+    #[doc(hidden)]
     #[inline]
     pub fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
         debug_assert!(self.out.frames.is_empty(), "frames are taken from one place");
@@ -267,6 +270,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether any failures or actions are pending.
+    #[doc(hidden)]
     #[inline]
     pub fn has_rare_outputs(&self) -> bool {
         let Self { cx, requests, out, .. } = self;

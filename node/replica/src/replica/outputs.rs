@@ -73,6 +73,7 @@ pub struct OutgoingFrame {
     /// The frame.
     pub frame: Frame,
     /// The sequence number of the proposal that the frame forwards, if any.
+    #[doc(hidden)]
     pub forwards: Option<u64>,
 }
 
@@ -109,6 +110,7 @@ impl<P> Tickets<P> {
     }
 
     /// Returns the remaining tickets. Empty for an entry that another node proposed.
+    #[doc(hidden)]
     pub fn as_mut_slice(&mut self) -> &mut [P] {
         self.tickets.as_mut_slice()
     }

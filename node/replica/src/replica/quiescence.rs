@@ -18,6 +18,7 @@ pub enum Activity {
     Resting,
 }
 
+#[doc(hidden)]
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the level of background work.
     pub const fn activity(&self) -> Activity {

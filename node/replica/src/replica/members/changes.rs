@@ -30,6 +30,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Replaces the options and the command schema with equal values that the groups of a host share, to save memory.
+    #[doc(hidden)]
     pub fn share(&mut self, options: Arc<NodeConfig>, form: Arc<PayloadSchema>) {
         self.cx.options = options;
         self.members.versions.forms.set_own(form);

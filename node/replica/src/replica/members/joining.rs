@@ -38,6 +38,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the cell that holds the cluster's origin once it is known.
+    #[doc(hidden)]
     pub fn shared_origin(&self) -> SharedOrigin {
         self.cx.origin.shared.clone()
     }
@@ -90,6 +91,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether the snapshot of the initial state is being written.
+    #[doc(hidden)]
     pub fn is_saving_initial_state(&self) -> bool {
         self.members.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.saving.is_some())
     }
