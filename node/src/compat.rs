@@ -2,7 +2,9 @@
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 
-use crate::{Builder, Options, SharedMemoryLog};
+use consensus_api::{Engine, Error, LogStorage, NodeId, StartError, StateMachine, StoreId};
+
+use crate::{Builder, NewCluster, Node, Options, SharedMemoryLog, UnsafeRecovery};
 
 #[doc(hidden)]
 #[deprecated(note = "use `SharedMemoryLog`")]
@@ -21,5 +23,33 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     #[must_use]
     pub fn proofread_snapshots(self) -> Self {
         self.verify_snapshots()
+    }
+}
+
+impl<S: StateMachine, D> Node<S, D> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `wait_for_leader`; `status().leader` does not wait")]
+    pub async fn leader(&self) -> Result<NodeId, Error> {
+        self.wait_for_leader().await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `warn`")]
+    pub fn note(&self, note: String) {
+        self.warn(note);
+    }
+}
+
+impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
+    #[doc(hidden)]
+    #[deprecated(note = "use `unsafe_bootstrap`")]
+    pub async fn unsafely_found<S: StateMachine>(
+        &self,
+        new_cluster: &NewCluster,
+        to: (NodeId, impl LogStorage),
+        loss_accepted_of: StoreId,
+        machine: S,
+    ) -> Result<S, StartError> {
+        self.unsafe_bootstrap(new_cluster, to, loss_accepted_of, machine).await
     }
 }

@@ -254,10 +254,10 @@ mod tests {
     #[test]
     fn another_cluster_is_refused_once_and_a_restarted_node_is_found_again() {
         let network = LocalNetwork::new();
-        let (mut a, mut stranger) = (attached(&network, 1, "x"), attached(&network, 2, "y"));
+        let (mut a, mut foreign) = (attached(&network, 1, "x"), attached(&network, 2, "y"));
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
-        assert!(arrivals(&mut stranger).is_empty());
+        assert!(arrivals(&mut foreign).is_empty());
         let mut cx = Context::from_waker(Waker::noop());
         let Poll::Ready(TransportEvent::Refused { peer, reason }) = a.poll_arrival(&mut cx) else {
             panic!("no refusal was reported")

@@ -58,7 +58,7 @@ impl Readiness {
 
     /// Polls the source, if it may be ready. After `Pending`, the source wakes the task when it has an event.
     #[inline]
-    pub(crate) fn ask<T>(&mut self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+    pub(crate) fn poll<T>(&mut self, source: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         if self.flag.is_set.load(Ordering::Relaxed) {
             // Clear the flag before the poll, because the source may wake the task again meanwhile.
             self.may_have_more |= self.flag.is_set.swap(false, Ordering::Acquire);
@@ -66,9 +66,9 @@ impl Readiness {
         if !self.may_have_more {
             return Poll::Pending;
         }
-        let answer = source(&mut Context::from_waker(&self.waker));
-        self.may_have_more = answer.is_ready();
-        answer
+        let result = source(&mut Context::from_waker(&self.waker));
+        self.may_have_more = result.is_ready();
+        result
     }
 }
 
@@ -84,23 +84,23 @@ mod tests {
     #[test]
     fn a_source_is_polled_until_it_has_nothing_and_again_once_it_wakes() {
         let (sender, mut source) = unbounded();
-        let (mut readiness, mut asked) = (Readiness::of(Waker::noop()), 0);
-        let mut ask = |readiness: &mut Readiness| {
-            let answer = readiness.ask(|cx| {
-                asked += 1;
+        let (mut readiness, mut polls) = (Readiness::of(Waker::noop()), 0);
+        let mut poll_source = |readiness: &mut Readiness| {
+            let result = readiness.poll(|cx| {
+                polls += 1;
                 source.poll_next_unpin(cx)
             });
-            (answer, asked)
+            (result, polls)
         };
         sender.unbounded_send('a').unwrap();
-        assert_eq!(ask(&mut readiness), (Poll::Ready(Some('a')), 1));
-        assert_eq!(ask(&mut readiness), (Poll::Pending, 2));
-        assert_eq!(ask(&mut readiness), (Poll::Pending, 2), "it has not woken the task");
+        assert_eq!(poll_source(&mut readiness), (Poll::Ready(Some('a')), 1));
+        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2));
+        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2), "it has not woken the task");
         sender.unbounded_send('b').unwrap();
-        assert_eq!(ask(&mut readiness), (Poll::Ready(Some('b')), 3));
-        assert_eq!(ask(&mut readiness), (Poll::Pending, 4));
+        assert_eq!(poll_source(&mut readiness), (Poll::Ready(Some('b')), 3));
+        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 4));
         readiness.expect();
-        assert_eq!(ask(&mut readiness), (Poll::Pending, 5));
+        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 5));
     }
 
     /// A waker that records whether it was woken.
@@ -115,17 +115,17 @@ mod tests {
 
     #[test]
     fn a_source_that_wakes_while_it_is_polled_is_polled_again() {
-        let (mut readiness, mut asked) = (Readiness::of(Waker::noop()), 0);
+        let (mut readiness, mut polls) = (Readiness::of(Waker::noop()), 0);
         for _ in 0..3 {
-            let answer = readiness.ask(|cx| {
-                asked += 1;
+            let result = readiness.poll(|cx| {
+                polls += 1;
                 // An event arrives just after the source found nothing.
                 cx.waker().wake_by_ref();
                 Poll::<()>::Pending
             });
-            assert_eq!(answer, Poll::Pending);
+            assert_eq!(result, Poll::Pending);
         }
-        assert_eq!(asked, 3);
+        assert_eq!(polls, 3);
     }
 
     /// A task that another thread polls before the waking call has returned.
@@ -136,8 +136,8 @@ mod tests {
 
     impl Wake for PollsAtOnce {
         fn wake(self: Arc<Self>) {
-            let answer = self.readiness.lock().unwrap().ask(|_| Poll::Ready(()));
-            self.found.store(answer.is_ready(), Ordering::Relaxed);
+            let result = self.readiness.lock().unwrap().poll(|_| Poll::Ready(()));
+            self.found.store(result.is_ready(), Ordering::Relaxed);
         }
     }
 
@@ -152,7 +152,7 @@ mod tests {
             let mut readiness = task.readiness.lock().unwrap();
             readiness.wakes(&task.clone().into());
             assert_eq!(
-                readiness.ask(|cx| {
+                readiness.poll(|cx| {
                     source = Some(cx.waker().clone());
                     Poll::<()>::Pending
                 }),
@@ -166,13 +166,13 @@ mod tests {
     #[test]
     fn a_task_that_is_polled_from_elsewhere_is_woken_there() {
         let (sender, mut source) = unbounded::<()>();
-        let (mut readiness, sleepers) = (Readiness::default(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
-        for sleeper in &sleepers {
-            readiness.wakes(&sleeper.clone().into());
-            assert_eq!(readiness.ask(|cx| source.poll_next_unpin(cx)), Poll::Pending);
+        let (mut readiness, tasks) = (Readiness::default(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
+        for task in &tasks {
+            readiness.wakes(&task.clone().into());
+            assert_eq!(readiness.poll(|cx| source.poll_next_unpin(cx)), Poll::Pending);
         }
         sender.unbounded_send(()).unwrap();
-        assert_eq!(sleepers.map(|sleeper| sleeper.0.load(Ordering::Relaxed)), [false, true]);
-        assert_eq!(readiness.ask(|cx| source.poll_next_unpin(cx)), Poll::Ready(Some(())));
+        assert_eq!(tasks.map(|task| task.0.load(Ordering::Relaxed)), [false, true]);
+        assert_eq!(readiness.poll(|cx| source.poll_next_unpin(cx)), Poll::Ready(Some(())));
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use consensus_api::{Clock, LogTime, Time, Timer};
 use tokio::time::Sleep;
 
-use self::waking::UnhashedTime;
+use self::boot_clock::BootTime;
 
 /// The operating system's clocks. Its timers need a tokio runtime.
 ///
@@ -17,12 +17,12 @@ use self::waking::UnhashedTime;
 /// [`ReadLevel::Lease`](crate::ReadLevel::Lease).
 #[derive(Clone, Copy, Debug)]
 pub struct SystemClock {
-    origin: UnhashedTime,
+    origin: BootTime,
 }
 
 /// A monotonic clock that counts sleep. The standard library's `Instant` does not count sleep on Linux or macOS.
 #[cfg(unix)]
-mod waking {
+mod boot_clock {
     use std::time::Duration;
 
     use rustix::time::{ClockId, clock_gettime};
@@ -35,9 +35,9 @@ mod waking {
 
     /// The time since boot, or since another fixed moment.
     #[derive(Clone, Copy, Debug)]
-    pub(crate) struct UnhashedTime(pub(crate) Duration);
+    pub(crate) struct BootTime(pub(crate) Duration);
 
-    impl UnhashedTime {
+    impl BootTime {
         pub(crate) fn now() -> Self {
             // The clock is never negative.
             Self(clock_gettime(CLOCK).try_into().unwrap_or_default())
@@ -51,14 +51,14 @@ mod waking {
 
 /// On Windows the standard library's clock counts sleep.
 #[cfg(not(unix))]
-mod waking {
-    pub(crate) use std::time::Instant as UnhashedTime;
+mod boot_clock {
+    pub(crate) use std::time::Instant as BootTime;
 }
 
 impl SystemClock {
     /// Returns a clock whose monotonic time starts at 0 now.
     pub fn new() -> Self {
-        Self { origin: UnhashedTime::now() }
+        Self { origin: BootTime::now() }
     }
 }
 
@@ -86,18 +86,18 @@ impl Clock for SystemClock {
 /// A timer on tokio's clock, which may stand still while the machine sleeps. The timer then fires late, by at most the remaining wait. A
 /// task that is woken earlier by another event reads [`Clock::now`].
 struct SystemTimer {
-    origin: UnhashedTime,
+    origin: BootTime,
     sleep: Option<(Time, Pin<Box<Sleep>>)>,
 }
 
 /// Maximum duration of a sleep. A timer without a deadline fires once a day, and the driver sets it again.
-const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+const SLEEP_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Timer for SystemTimer {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
         let at = || {
             let wait = deadline.since(Time::ZERO + self.origin.elapsed());
-            (Instant::now() + wait.min(LONGEST)).into()
+            (Instant::now() + wait.min(SLEEP_MAX)).into()
         };
         match &mut self.sleep {
             Some((set, _)) if *set == deadline => {}
@@ -108,12 +108,12 @@ impl Timer for SystemTimer {
             None => self.sleep = Some((deadline, Box::pin(tokio::time::sleep_until(at())))),
         }
         let Some((_, sleep)) = &mut self.sleep else { return Poll::Pending };
-        let rang = sleep.as_mut().poll(cx);
-        if rang.is_ready() {
+        let result = sleep.as_mut().poll(cx);
+        if result.is_ready() {
             // A timer that has fired would stay ready, so the next call sets a new one.
             self.sleep = None;
         }
-        rang
+        result
     }
 }
 
@@ -126,10 +126,10 @@ mod tests {
     #[test]
     fn the_clock_advances_while_the_machine_sleeps() {
         let uptime = || {
-            let told = std::fs::read_to_string("/proc/uptime").unwrap();
-            Duration::from_secs_f64(told.split(' ').next().unwrap().parse().unwrap())
+            let text = std::fs::read_to_string("/proc/uptime").unwrap();
+            Duration::from_secs_f64(text.split(' ').next().unwrap().parse().unwrap())
         };
-        let (before, now, after) = (uptime(), UnhashedTime::now().0, uptime());
+        let (before, now, after) = (uptime(), BootTime::now().0, uptime());
         let hundredth = Duration::from_millis(10);
         assert!(before <= now + hundredth && now <= after + hundredth, "{before:?} {now:?} {after:?}");
     }
@@ -152,7 +152,7 @@ mod tests {
             .args([name, "--exact"])
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && said.contains("1 passed"), "{said}");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
     }
 }

@@ -13,12 +13,12 @@ pub(crate) struct DriverTimer {
     /// The earliest deadline that was requested since the timer last fired.
     set: Time,
     /// The deadline that the underlying timer was last polled with.
-    known: Time,
+    armed: Time,
 }
 
 impl DriverTimer {
     pub(crate) fn new(timer: Box<dyn Timer>) -> Self {
-        Self { timer, source: Readiness::default(), set: Time::MAX, known: Time::MAX }
+        Self { timer, source: Readiness::default(), set: Time::MAX, armed: Time::MAX }
     }
 
     /// Makes the timer wake `task`.
@@ -33,14 +33,14 @@ impl DriverTimer {
     /// Ensures that the task wakes no later than `deadline`. Returns whether the timer has fired.
     pub(crate) fn poll(&mut self, deadline: Time) -> bool {
         self.set_no_later_than(deadline);
-        if self.known != self.set {
-            self.known = self.set;
+        if self.armed != self.set {
+            self.armed = self.set;
             self.source.expect();
         }
-        let rings = self.source.ask(|cx| self.timer.poll_until(cx, self.set)).is_ready();
-        if rings {
+        let has_fired = self.source.poll(|cx| self.timer.poll_until(cx, self.set)).is_ready();
+        if has_fired {
             self.set = Time::MAX;
         }
-        rings
+        has_fired
     }
 }

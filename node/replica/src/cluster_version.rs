@@ -155,23 +155,23 @@ impl Upgrade {
             let reason = format!("{needs}, and this node runs version {}", self.own.machine);
             return Some(Err(Error::Refused { reason }));
         }
-        if let Some(who) = self.keeps_back(machine) {
-            return Some(Err(Error::Refused { reason: format!("{needs}: {who}") }));
+        if let Some(blockers) = self.describe_blockers(machine) {
+            return Some(Err(Error::Refused { reason: format!("{needs}: {blockers}") }));
         }
         self.waited.map(|waited| Err(Error::NoLeader { waited, removed: None }))
     }
 
     /// Describes the members that block version `machine` of the state machine. Returns `None` if no such member is known yet.
-    fn keeps_back(&self, machine: u32) -> Option<String> {
-        let words = self.behind.iter().filter_map(|(node, version)| match version {
+    fn describe_blockers(&self, machine: u32) -> Option<String> {
+        let parts = self.behind.iter().filter_map(|(node, version)| match version {
             Some(version) if version.machine >= machine => None,
             Some(version) => Some(format!("node {node} runs version {}; upgrade it first", version.machine)),
             None => Some(format!(
                 "node {node} has not reported which version it runs; start it, or upgrade it first"
             )),
         });
-        let words: Vec<_> = words.collect();
-        (!words.is_empty()).then(|| words.join("; "))
+        let parts: Vec<_> = parts.collect();
+        (!parts.is_empty()).then(|| parts.join("; "))
     }
 }
 
@@ -206,8 +206,8 @@ mod tests {
     fn who_runs_less_is_named() {
         let behind = vec![(NodeId(1), Some(version(1, 2))), (NodeId(2), Some(version(1, 0)))];
         let mut upgrade = Upgrade { behind, ..Upgrade::default() };
-        assert_eq!(upgrade.keeps_back(2).as_deref(), Some("node 2 runs version 0; upgrade it first"));
+        assert_eq!(upgrade.describe_blockers(2).as_deref(), Some("node 2 runs version 0; upgrade it first"));
         upgrade.behind.truncate(1);
-        assert_eq!(upgrade.keeps_back(2), None);
+        assert_eq!(upgrade.describe_blockers(2), None);
     }
 }

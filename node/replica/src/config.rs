@@ -7,7 +7,7 @@ use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, opti
 /// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
 /// Smallest frame size that a transport must support. A snapshot is sent in chunks of 1 frame, so smaller frames would be too slow.
-const FRAME_BYTES_LEAST: usize = 64 << 10;
+const FRAME_BYTES_MIN: usize = 64 << 10;
 
 /// The place where the state machine runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -195,7 +195,7 @@ impl NodeConfig {
 
     /// Checks that commands and entries fit into the transport's largest frame.
     pub(crate) fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
-        if frame_bytes_max < FRAME_BYTES_LEAST {
+        if frame_bytes_max < FRAME_BYTES_MIN {
             let problem =
                 format!("carries frames of {frame_bytes_max} bytes only; let it carry 64 KiB or more");
             return Err(OptionError::new("transport", problem));
@@ -207,9 +207,9 @@ impl NodeConfig {
         ];
         match sizes.into_iter().find(|(_, bytes)| bytes + FRAME_OVERHEAD_BYTES > frame_bytes_max) {
             Some((option, bytes)) => {
-                let room = frame_bytes_max - FRAME_OVERHEAD_BYTES;
+                let capacity = frame_bytes_max - FRAME_OVERHEAD_BYTES;
                 let problem = format!(
-                    "is {bytes}; it must fit into a frame of the transport, which has room for {room}: choose less, or larger frames"
+                    "is {bytes}; it must fit into a frame of the transport, which has room for {capacity}: choose less, or larger frames"
                 );
                 Err(OptionError::new(option, problem))
             }

@@ -39,7 +39,7 @@ pub use panics::{caught, message as panic_message};
 pub use read_level::ReadLevel;
 pub use replica::log::write_pipeline::WritePipeline;
 pub use replica::quiescence::Activity;
-pub use replica::warnings::Notes;
+pub use replica::warnings::Warnings;
 pub use replica::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, NODE_STOPPED, OutgoingFrame, Outputs,
     Replica, ReplicaSetup, Tickets,

@@ -39,8 +39,8 @@ impl SnapshotHeader {
 
     pub(crate) fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let has_agreed = self.version != ClusterVersion::default();
-        let form = if has_agreed { WITH_AGREEMENT } else { WITH_SESSIONS };
-        out.write_all(&form.to_le_bytes())?;
+        let format = if has_agreed { WITH_AGREEMENT } else { WITH_SESSIONS };
+        out.write_all(&format.to_le_bytes())?;
         out.write_all(&self.time.0.to_le_bytes())?;
         if has_agreed {
             let mut agreed = Vec::new();
@@ -54,10 +54,10 @@ impl SnapshotHeader {
 
     /// Reads a header in any known format.
     pub fn read_from(from: &mut dyn Read) -> Result<Self, Failure> {
-        let (mut form, mut time) = ([0; 8], [0; 8]);
-        from.read_exact(&mut form)?;
+        let (mut format, mut time) = ([0; 8], [0; 8]);
+        from.read_exact(&mut format)?;
         from.read_exact(&mut time)?;
-        let ((version, origin), has_sessions) = match u64::from_le_bytes(form) {
+        let ((version, origin), has_sessions) = match u64::from_le_bytes(format) {
             WITH_AGREEMENT => (agreed(from)?, true),
             WITH_SESSIONS => ((ClusterVersion::default(), None), true),
             WITHOUT_SESSIONS => ((ClusterVersion::default(), None), false),

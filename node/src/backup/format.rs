@@ -50,7 +50,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
         let mut writer = Self { to, crc: 0, since_crc: 0 };
         for part in [&preamble[..], &described] {
             writer.put(part).await?;
-            writer.seal().await?;
+            writer.write_checksum().await?;
         }
         Ok(writer)
     }
@@ -58,11 +58,11 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Writes the next bytes of the state, which may have any length.
     pub(crate) async fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let (piece, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - self.since_crc));
-            self.put(piece).await?;
-            self.since_crc += piece.len();
+            let (part, rest) = bytes.split_at(bytes.len().min(CHUNK_BYTES - self.since_crc));
+            self.put(part).await?;
+            self.since_crc += part.len();
             if self.since_crc == CHUNK_BYTES {
-                self.seal().await?;
+                self.write_checksum().await?;
             }
             bytes = rest;
         }
@@ -72,7 +72,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Ends the backup, and returns its checksum.
     pub(crate) async fn finish(mut self) -> io::Result<u32> {
         if self.since_crc > 0 {
-            self.seal().await?;
+            self.write_checksum().await?;
         }
         self.to.flush().await?;
         Ok(self.crc)
@@ -84,7 +84,7 @@ impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     }
 
     /// Writes the running checksum.
-    async fn seal(&mut self) -> io::Result<()> {
+    async fn write_checksum(&mut self) -> io::Result<()> {
         self.since_crc = 0;
         self.to.write_all(&self.crc.to_le_bytes()).await
     }
@@ -117,12 +117,12 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         }
         let begins = from.offset;
         // The checksum is correct, so the writer produced these bytes.
-        let misstated = |to| BackupError::Damaged { from: begins, to };
+        let malformed = |to| BackupError::Damaged { from: begins, to };
         if len > DESCRIPTION_BYTES_MAX {
-            return Err(misstated(begins));
+            return Err(malformed(begins));
         }
-        let described = from.piece(len).await?;
-        let (info, commands) = read_description(described).ok_or_else(|| misstated(from.offset))?;
+        let described = from.section(len).await?;
+        let (info, commands) = read_description(described).ok_or_else(|| malformed(from.offset))?;
         let left = info.state_bytes;
         Ok(Self { from, info, commands, left })
     }
@@ -133,7 +133,7 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
         if self.left > 0 {
             let len = usize::try_from(self.left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             self.left -= len as u64;
-            return self.from.piece(len).await.map(Some);
+            return self.from.section(len).await.map(Some);
         }
         let end = self.from.offset;
         if !self.from.read(1).await?.is_empty() {
@@ -154,7 +154,7 @@ struct Checked<R> {
 
 impl<R: AsyncRead + Unpin> Checked<R> {
     /// Reads and verifies the next section, which has `len` bytes.
-    async fn piece(&mut self, len: usize) -> Result<Bytes, BackupError> {
+    async fn section(&mut self, len: usize) -> Result<Bytes, BackupError> {
         let bytes = self.read(len + CRC_BYTES).await?;
         self.check(bytes, len)
     }
@@ -163,8 +163,8 @@ impl<R: AsyncRead + Unpin> Checked<R> {
     async fn read(&mut self, len: usize) -> Result<Bytes, BackupError> {
         let mut bytes = BytesMut::with_capacity(len);
         while bytes.len() < len {
-            let room = len - bytes.len();
-            match self.from.read_buf(&mut (&mut bytes).limit(room)).await {
+            let remaining = len - bytes.len();
+            match self.from.read_buf(&mut (&mut bytes).limit(remaining)).await {
                 Ok(0) => break,
                 Ok(read) => self.offset += read as u64,
                 Err(error) => return Err(BackupError::Io { bytes: self.offset, source: Arc::new(error) }),
@@ -174,17 +174,17 @@ impl<R: AsyncRead + Unpin> Checked<R> {
     }
 
     /// Verifies the section of `len` bytes that was read last, and strips its checksum.
-    fn check(&mut self, mut piece: Bytes, len: usize) -> Result<Bytes, BackupError> {
-        if piece.len() < len + CRC_BYTES {
+    fn check(&mut self, mut part: Bytes, len: usize) -> Result<Bytes, BackupError> {
+        if part.len() < len + CRC_BYTES {
             return Err(BackupError::CutOff { bytes: self.offset });
         }
-        let mut crc = piece.split_off(len);
-        self.crc = crc32c::crc32c_append(self.crc, &piece);
+        let mut crc = part.split_off(len);
+        self.crc = crc32c::crc32c_append(self.crc, &part);
         if crc.get_u32_le() != self.crc {
             let from = self.offset - (len + CRC_BYTES) as u64;
             return Err(BackupError::Damaged { from, to: self.offset });
         }
-        Ok(piece)
+        Ok(part)
     }
 }
 

@@ -25,8 +25,8 @@ fn write(info: &BackupInfo, state: &[u8]) -> (Vec<u8>, u32) {
     let mut file = Vec::new();
     let written = async {
         let mut writer = BackupWriter::begin(&mut file, info, &PayloadSchema::of::<(u64, String)>()).await?;
-        for piece in state.chunks(300_000) {
-            writer.append(piece).await?;
+        for part in state.chunks(300_000) {
+            writer.append(part).await?;
         }
         writer.finish().await
     };

@@ -3,27 +3,27 @@
 use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
 
 use crate::driver::Driver;
-use crate::driver::snapshot_io::{ChunkOrder, Chunks};
+use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};
 use replica::Action;
 use replica::FRAME_OVERHEAD_BYTES;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it should advance again.
-    pub(crate) fn carry_out(&mut self, now: &mut Time) -> bool {
-        let written = self.replica.work().write.is_some() && self.write(now);
+    pub(crate) fn execute_outputs(&mut self, now: &mut Time) -> bool {
+        let written = self.replica.direct_outputs().write.is_some() && self.write(now);
         let refused = !self.replica.frames().is_empty() && self.send(*now);
         let applied = self.apply(*now);
-        if self.replica.has_rare_outputs() {
-            self.answer_failed();
-            self.act(*now);
+        if self.replica.has_failures_or_actions() {
+            self.send_failures();
+            self.execute_actions(*now);
         }
         written || refused || applied
     }
 
     /// Submits the next batch to the log. Returns whether the log reported a result at once, as a log in memory does.
     fn write(&mut self, now: &mut Time) -> bool {
-        let Some((seq, batch)) = self.replica.work().write.take() else { return false };
-        self.meter.write_began(seq, *now);
+        let Some((seq, batch)) = self.replica.direct_outputs().write.take() else { return false };
+        self.metrics.write_began(seq, *now);
         if let Err(error) = self.log.submit(seq, batch) {
             self.replica.stop(format!("the log could not be written: {error}"));
             return true;
@@ -36,24 +36,24 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             // The write may have been slow, so read the clock again.
             *now = self.clock.now();
         }
-        let has_news = self.take_durable(*now);
+        let has_report = self.take_durable(*now);
         self.batcher.is_log_async = self.replica.is_writing();
-        has_news
+        has_report
     }
 
     /// Passes entries and reads to the worker. Returns whether the worker has reported any result.
     #[inline]
     fn apply(&mut self, now: Time) -> bool {
         let feedback = &mut self.inputs.feedback;
-        let (out, mut is_there) =
-            (self.replica.work(), self.worker.is_idle() || self.worker.resume(feedback));
+        let (out, mut is_alive) =
+            (self.replica.direct_outputs(), self.worker.is_idle() || self.worker.resume(feedback));
         if !out.apply.is_empty() {
-            is_there &= self.worker.apply(&mut out.apply, feedback);
+            is_alive &= self.worker.apply(&mut out.apply, feedback);
         }
         if !out.reads.is_empty() {
-            is_there &= self.worker.read(&mut out.reads, feedback);
+            is_alive &= self.worker.read(&mut out.reads, feedback);
         }
-        if !is_there {
+        if !is_alive {
             self.replica.stop("the thread of its state machine is gone".to_owned());
         }
         let has_reports = !self.inputs.feedback.is_empty();
@@ -65,29 +65,29 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Sends the errors of failed proposals and reads to their clients.
     #[cold]
-    pub(crate) fn answer_failed(&mut self) {
-        let out = self.replica.rare_outputs();
+    pub(crate) fn send_failures(&mut self) {
+        let out = self.replica.failures_and_actions();
         for (ticket, error) in out.failed.drain(..) {
-            self.meter.failed(&error);
+            self.metrics.failed(&error);
             ticket.fail(error);
         }
         for (ticket, error) in out.failed_reads.drain(..) {
-            self.meter.failed(&error);
+            self.metrics.failed(&error);
             ticket.finish(Err(error));
         }
     }
 
     /// Executes the infrequent [`Action`]s: admin responses, transport updates, log reads and snapshot I/O.
     #[cold]
-    pub(crate) fn act(&mut self, now: Time) {
-        for action in std::mem::take(&mut self.replica.rare_outputs().actions) {
+    pub(crate) fn execute_actions(&mut self, now: Time) {
+        for action in std::mem::take(&mut self.replica.failures_and_actions().actions) {
             match action {
                 // The caller may have stopped waiting.
                 Action::AnswerAdmin(ticket, result) => {
-                    let _ = self.admin_requests.remove(&ticket).map(|answer| answer.send(result));
+                    let _ = self.admin_requests.remove(&ticket).map(|sender| sender.send(result));
                 }
                 Action::AnswerSnapshot(ticket, result) => {
-                    let _ = self.snapshots.remove(&ticket).map(|answer| answer.send(result));
+                    let _ = self.snapshots.remove(&ticket).map(|sender| sender.send(result));
                 }
                 Action::SetAddress(node, Some(address)) => self.transport.set_address(node, &address),
                 Action::SetAddress(node, None) => self.transport.forget(node),
@@ -99,21 +99,21 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                         (load, entries)
                     }));
                 }
-                Action::ReadChunk(read) => self.order(now, ChunkOrder::Read(read)),
-                Action::WriteChunk(write) => self.order(now, ChunkOrder::Write(write)),
+                Action::ReadChunk(read) => self.request_snapshot_io(now, ChunkRequest::Read(read)),
+                Action::WriteChunk(write) => self.request_snapshot_io(now, ChunkRequest::Write(write)),
             }
         }
     }
 
     /// Sends a request to the snapshot I/O task, and spawns that task if needed.
-    fn order(&mut self, now: Time, order: ChunkOrder) {
-        let orders = self.chunk_orders.get_or_insert_with(|| {
+    fn request_snapshot_io(&mut self, now: Time, request: ChunkRequest) {
+        let snapshot_io = self.snapshot_io.get_or_insert_with(|| {
             let bytes_max = self.transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
-            let (orders, reports) = Chunks::spawn(self.worker.snapshots.clone(), bytes_max);
-            self.inputs.hear_chunks(reports);
-            Box::new(orders)
+            let (snapshot_io, reports) = SnapshotIo::spawn(self.worker.snapshots.clone(), bytes_max);
+            self.inputs.set_chunk_reports(reports);
+            Box::new(snapshot_io)
         });
-        orders.send(now, order);
+        snapshot_io.send(now, request);
     }
 
     /// Sends the pending frames. Returns whether the transport rejected any frame, which is new input for the replica.
@@ -129,12 +129,12 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             };
             if let Err(error) = sent {
                 refused = true;
-                let goes_again = frame.forwards.is_some() && error != SendError::TooLarge;
-                blocked = blocked.or(goes_again.then_some(error));
-                self.meter.dropped();
+                let is_retried = frame.forwards.is_some() && error != SendError::TooLarge;
+                blocked = blocked.or(is_retried.then_some(error));
+                self.metrics.dropped();
                 self.replica.not_sent(now, frame.to, frame.forwards, error);
             } else {
-                self.meter.sent(lane, bytes);
+                self.metrics.sent(lane, bytes);
             }
         }
         if self.replica.frames().is_empty() {

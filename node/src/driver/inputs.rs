@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::driver::snapshot_io::ChunkReport;
 use crate::handle::budget::Budget;
-use crate::handle::permit::Issuer;
+use crate::handle::permit::PermitIssuer;
 use crate::handle::request::Request;
 use crate::readiness::Readiness;
 use crate::worker::Feedback;
@@ -27,8 +27,8 @@ pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageEr
 
 /// The event sources of a driver, and the events collected from them.
 pub(crate) struct Inputs<S: StateMachine> {
-    intake: Intake<S>,
-    pub(crate) issuer: Issuer,
+    receiver: RequestReceiver<S>,
+    pub(crate) issuer: PermitIssuer,
     from_worker: UnboundedReceiver<Feedback>,
     /// The reports of the snapshot I/O task. Created on first use.
     from_chunks: Option<UnboundedReceiver<ChunkReport>>,
@@ -46,12 +46,12 @@ pub(crate) struct Inputs<S: StateMachine> {
 }
 
 /// The receiving end of the request channel. Dropping it fails the queued requests.
-pub(crate) struct Intake<S: StateMachine> {
+pub(crate) struct RequestReceiver<S: StateMachine> {
     from_handles: mpsc::UnboundedReceiver<Request<S>>,
     budget: Arc<Budget<Request<S>>>,
 }
 
-impl<S: StateMachine> Intake<S> {
+impl<S: StateMachine> RequestReceiver<S> {
     pub(crate) const fn new(
         from_handles: mpsc::UnboundedReceiver<Request<S>>,
         budget: Arc<Budget<Request<S>>>,
@@ -86,11 +86,11 @@ struct Sources {
 const INPUTS_MAX: usize = 1024;
 
 impl<S: StateMachine> Inputs<S> {
-    pub(crate) fn new(intake: Intake<S>, from_worker: UnboundedReceiver<Feedback>) -> Self {
-        let budget = intake.budget.clone();
+    pub(crate) fn new(receiver: RequestReceiver<S>, from_worker: UnboundedReceiver<Feedback>) -> Self {
+        let budget = receiver.budget.clone();
         Self {
-            intake,
-            issuer: Issuer::new(move |bytes| budget.release(bytes)),
+            receiver,
+            issuer: PermitIssuer::new(move |bytes| budget.release(bytes)),
             from_worker,
             from_chunks: None,
             loading: None,
@@ -126,7 +126,7 @@ impl<S: StateMachine> Inputs<S> {
     }
 
     /// Sets the report channel of a newly spawned snapshot I/O task.
-    pub(crate) fn hear_chunks(&mut self, reports: UnboundedReceiver<ChunkReport>) {
+    pub(crate) fn set_chunk_reports(&mut self, reports: UnboundedReceiver<ChunkReport>) {
         self.from_chunks = Some(reports);
         self.readiness.chunks.expect();
     }
@@ -138,7 +138,7 @@ impl<S: StateMachine> Inputs<S> {
 
     /// Polls the log, if it may be ready.
     pub(crate) fn poll_log(&mut self, log: &mut impl LogStorage) {
-        if let Poll::Ready(durable) = self.readiness.log.ask(|cx| log.poll_durable(cx)) {
+        if let Poll::Ready(durable) = self.readiness.log.poll(|cx| log.poll_durable(cx)) {
             self.durable = Some(durable);
         }
     }
@@ -157,7 +157,7 @@ impl<S: StateMachine> Inputs<S> {
         }
         while self.arrivals.len() < INPUTS_MAX
             && let Some(transport) = &mut transport
-            && let Poll::Ready(arrival) = self.readiness.transport.ask(|cx| transport.poll_arrival(cx))
+            && let Poll::Ready(arrival) = self.readiness.transport.poll(|cx| transport.poll_arrival(cx))
         {
             self.arrivals.push(arrival);
         }
@@ -190,28 +190,28 @@ impl<S: StateMachine> Inputs<S> {
             return;
         }
         let requests = &mut self.requests;
-        let came = self
+        let items = self
             .readiness
             .handles
-            .ask(|cx| self.intake.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
-        self.abandoned = came == Poll::Ready(0);
+            .poll(|cx| self.receiver.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
+        self.abandoned = items == Poll::Ready(0);
     }
 
     /// Returns the number of requests in the channel.
     pub(crate) fn requests_queued(&self) -> usize {
-        self.intake.from_handles.len()
+        self.receiver.from_handles.len()
     }
 
     /// Closes the request channel. Returns the requests that the replica has not received.
     pub(crate) fn close(&mut self) -> Vec<Request<S>> {
         let mut late = mem::take(&mut self.requests);
-        late.iter().for_each(|request| self.intake.budget.release(request.bytes()));
-        late.extend(self.intake.close());
+        late.iter().for_each(|request| self.receiver.budget.release(request.bytes()));
+        late.extend(self.receiver.close());
         late
     }
 }
 
-impl<S: StateMachine> Drop for Intake<S> {
+impl<S: StateMachine> Drop for RequestReceiver<S> {
     /// Fails the queued requests of a node whose runtime was dropped.
     fn drop(&mut self) {
         for request in self.close() {
@@ -221,16 +221,16 @@ impl<S: StateMachine> Drop for Intake<S> {
 }
 
 /// Moves up to [`INPUTS_MAX`] ready items from a stream to `items`.
-fn poll_many<M>(from: &mut (impl Stream<Item = M> + Unpin), source: &mut Readiness, came: &mut Vec<M>) {
+fn poll_many<M>(from: &mut (impl Stream<Item = M> + Unpin), source: &mut Readiness, items: &mut Vec<M>) {
     // A closed channel is detected elsewhere. An empty `FuturesUnordered` also yields `None`, and `load` forces the next poll.
     let mut next = |cx: &mut Context<'_>| match from.poll_next_unpin(cx) {
         Poll::Ready(Some(item)) => Poll::Ready(item),
         Poll::Ready(None) | Poll::Pending => Poll::Pending,
     };
-    while came.len() < INPUTS_MAX
-        && let Poll::Ready(item) = source.ask(&mut next)
+    while items.len() < INPUTS_MAX
+        && let Poll::Ready(item) = source.poll(&mut next)
     {
-        came.push(item);
+        items.push(item);
     }
 }
 
@@ -248,16 +248,16 @@ mod tests {
     #[test]
     fn what_is_read_from_the_log_is_asked_for_though_nothing_has_rung() {
         let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
-        let mut inputs = Inputs::<Idle>::new(Intake::new(handles.2, handles.0), worker.1);
+        let mut inputs = Inputs::<Idle>::new(RequestReceiver::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
-        let mut comes =
+        let mut has_events =
             |inputs: &mut Inputs<Idle>| inputs.poll(true, Some(&mut transport), None::<&mut MemoryLog>);
         for _ in 0..2 {
-            assert!(!comes(&mut inputs));
+            assert!(!has_events(&mut inputs));
             let range = Index(1)..Index(2);
             let load = Load { purpose: LoadPurpose::Apply, range, bytes_max: 0, epoch: 0 };
             inputs.load(ready((load, Ok(Vec::new()))).boxed());
-            assert!(comes(&mut inputs));
+            assert!(has_events(&mut inputs));
             assert_eq!(mem::take(&mut inputs.loaded).len(), 1);
         }
     }

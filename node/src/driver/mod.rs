@@ -30,12 +30,12 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use crate::driver::batcher::Batcher;
-use crate::driver::inputs::{Inputs, Intake};
-use crate::driver::snapshot_io::{ChunkOrders, ChunkReport};
+use crate::driver::inputs::{Inputs, RequestReceiver};
+use crate::driver::snapshot_io::{ChunkReport, SnapshotIoHandle};
 use crate::driver::status_publisher::StatusPublisher;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use crate::host::hosted_group::Tenancy;
-use crate::metrics::{Meter, Reading};
+use crate::host::hosted_group::HostedGroup;
+use crate::metrics::{Gauges, Metrics};
 use crate::timer::DriverTimer;
 use crate::worker::Feedback;
 use crate::worker::port::WorkerPort;
@@ -50,9 +50,9 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     pub(crate) timer: DriverTimer,
     pub(crate) inputs: Inputs<S>,
     pub(crate) worker: WorkerPort<S>,
-    pub(crate) chunk_orders: Option<Box<ChunkOrders>>,
+    pub(crate) snapshot_io: Option<Box<SnapshotIoHandle>>,
     pub(crate) publisher: StatusPublisher,
-    pub(crate) meter: Meter,
+    pub(crate) metrics: Metrics,
     /// The response channels of pending admin requests, by ticket.
     pub(crate) admin_requests: BTreeMap<u64, oneshot::Sender<Result<(), Error>>>,
     /// The response channels of pending snapshot requests, by ticket.
@@ -66,7 +66,7 @@ pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {
     /// The waker that the event sources are registered with.
     task: Waker,
     /// Set for a group of a host.
-    pub(crate) tenancy: Option<Tenancy>,
+    pub(crate) hosted: Option<HostedGroup>,
 }
 
 /// The parts of a [`Driver`], except for its worker.
@@ -75,10 +75,10 @@ pub(crate) struct DriverParts<S: StateMachine, E: Engine, L, T> {
     pub(crate) log: L,
     pub(crate) transport: T,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) intake: Intake<S>,
+    pub(crate) receiver: RequestReceiver<S>,
     pub(crate) publisher: StatusPublisher,
-    pub(crate) meter: Meter,
-    pub(crate) tenancy: Option<Tenancy>,
+    pub(crate) metrics: Metrics,
+    pub(crate) hosted: Option<HostedGroup>,
 }
 
 /// The reason why [`Driver::poll`] completes.
@@ -109,19 +109,19 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         worker: WorkerPort<S>,
         feedback: UnboundedReceiver<Feedback>,
     ) -> Self {
-        let DriverParts { replica, log, transport, clock, intake, publisher, meter, tenancy } = parts;
-        let batcher = Batcher::new(replica.options().batch_delay_max);
+        let DriverParts { replica, log, transport, clock, receiver, publisher, metrics, hosted } = parts;
+        let batcher = Batcher::new(replica.config().batch_delay_max);
         Self {
             replica,
             log,
             transport,
             timer: DriverTimer::new(clock.timer()),
             clock,
-            inputs: Inputs::new(intake, feedback),
+            inputs: Inputs::new(receiver, feedback),
             worker,
-            chunk_orders: None,
+            snapshot_io: None,
             publisher,
-            meter,
+            metrics,
             admin_requests: BTreeMap::new(),
             snapshots: BTreeMap::new(),
             ticket: 0,
@@ -129,7 +129,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             batcher,
             wall: (LogTime::ZERO, Time::ZERO),
             task: Waker::noop().clone(),
-            tenancy,
+            hosted,
         }
     }
 
@@ -182,8 +182,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Passes the collected events to the replica.
     fn step(&mut self, now: Time, wall: LogTime) {
         self.take_notices(now);
-        self.take_in(now, wall);
-        self.review_rest(now);
+        self.dispatch_events(now, wall);
+        self.update_quiescence(now);
     }
 
     /// Advances the replica and executes its outputs. Returns whether another round is needed.
@@ -191,13 +191,13 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         // Some outputs complete at once, such as a write to a log in memory. The replica then advances again.
         let has_work = (0..ADVANCES_MAX).all(|_| {
             self.replica.advance(*now, wall);
-            self.carry_out(now)
+            self.execute_outputs(now)
         });
-        let has_changed_activity = self.review_rest(*now);
+        let has_changed_activity = self.update_quiescence(*now);
         self.replica.defer_commit_notice(self.stopping.is_none());
         self.stop_if_quiet(*now);
-        if let Some(orders) = &mut self.chunk_orders {
-            orders.close(*now, |to| self.replica.is_sending_snapshot(to));
+        if let Some(snapshot_io) = &mut self.snapshot_io {
+            snapshot_io.close(*now, |to| self.replica.is_sending_snapshot(to));
         }
         has_work || has_changed_activity
     }
@@ -205,20 +205,20 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     /// Publishes the status and the metrics. Breaks if the replica has stopped.
     fn publish(&mut self, now: &mut Time) -> ControlFlow<()> {
         if let Some(cause) = self.replica.stopped().map(str::to_owned) {
-            self.carry_out(now);
+            self.execute_outputs(now);
             self.publisher.publish_end(&self.replica, &cause);
             return ControlFlow::Break(());
         }
         if self.publisher.publish_if_due(&self.replica, &self.transport, *now) {
-            self.meter.show(&self.reading());
+            self.metrics.set_gauges(&self.gauges());
         }
-        self.meter.touch(*now);
+        self.metrics.touch(*now);
         ControlFlow::Continue(())
     }
 
     /// Sets the timer to the earliest deadline. Returns whether the timer has expired.
     fn set_timer(&mut self) -> bool {
-        let of_host = self.tenancy.as_ref().map_or(Time::MAX, Tenancy::deadline);
+        let of_host = self.hosted.as_ref().map_or(Time::MAX, HostedGroup::deadline);
         self.timer.poll(self.replica.deadline().min(self.publisher.due()).min(of_host))
     }
 
@@ -253,9 +253,9 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     /// Returns the current values of the gauges.
-    fn reading(&self) -> Reading {
-        Reading {
-            standing: self.replica.standing(),
+    fn gauges(&self) -> Gauges {
+        Gauges {
+            engine_status: self.replica.standing(),
             applied: self.replica.applied_index(),
             snapshot: self.replica.snapshot_index(),
             cached_bytes: self.replica.cached_bytes(),
@@ -263,14 +263,14 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 
     /// Passes the collected requests, frames and I/O results to the replica.
-    fn take_in(&mut self, now: Time, wall: LogTime) {
+    fn dispatch_events(&mut self, now: Time, wall: LogTime) {
         if self.inputs.abandoned || !self.inputs.requests.is_empty() {
             self.take_requests(now);
         }
         let mut has_connection_changed = false;
         for arrival in self.inputs.arrivals.drain(..) {
             if let TransportEvent::Frame { frame, .. } = &arrival {
-                self.meter.received(frame.len());
+                self.metrics.received(frame.len());
             } else {
                 has_connection_changed = true;
                 self.publisher.connection_changed();
@@ -302,7 +302,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 Feedback::LogTime(time) => self.replica.log_time_passes(now, time),
                 Feedback::SnapshotTaken(mark) => {
                     if mark.is_ok() {
-                        self.meter.snapshot_taken();
+                        self.metrics.snapshot_taken();
                     }
                     self.replica.snapshot_taken(now, mark);
                 }
@@ -315,7 +315,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     fn take_durable(&mut self, now: Time) -> bool {
         match self.inputs.durable.take() {
             Some(Ok(seq)) => {
-                self.meter.writes_ended(seq, now);
+                self.metrics.writes_ended(seq, now);
                 self.replica.durable(now, seq);
                 true
             }
@@ -340,7 +340,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                     self.replica.chunk_written(from, index, offset);
                 }
                 ChunkReport::Received { from, mark, total } => {
-                    self.meter.snapshot_received();
+                    self.metrics.snapshot_received();
                     self.replica.snapshot_received(now, from, mark, total);
                 }
                 ChunkReport::Panicked { message } => {

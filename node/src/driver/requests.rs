@@ -34,48 +34,48 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         }
         for request in requests.drain(..) {
             let issuer = &self.inputs.issuer;
-            let ticket = |waiter, bytes| ProposalTicket { waiter, share: issuer.share(bytes) };
+            let ticket = |waiter, bytes| ProposalTicket { waiter, permit: issuer.permit(bytes) };
             match request {
                 Request::Propose { command, waiter, bytes } => {
-                    self.meter.proposed(1, command.len());
+                    self.metrics.proposed(1, command.len());
                     self.replica.propose(now, command, ticket(waiter, bytes));
                 }
                 Request::ProposeBatch { count, commands, waiter, bytes } => {
-                    self.meter.proposed(count, commands.len());
+                    self.metrics.proposed(count, commands.len());
                     self.replica.propose_batch(now, count, commands, ticket(waiter, bytes));
                 }
                 Request::ProposeInSession { op, command, waiter, bytes } => {
-                    self.meter.proposed(1, command.len());
+                    self.metrics.proposed(1, command.len());
                     self.replica.propose_in_session(now, *op, command, ticket(waiter, bytes));
                 }
                 Request::Read { level, read, bytes } => {
-                    self.meter.read();
-                    self.replica.read_at(now, level, ReadTicket { read, share: issuer.share(bytes) });
+                    self.metrics.read();
+                    self.replica.read_at(now, level, ReadTicket { read, permit: issuer.permit(bytes) });
                 }
-                Request::Administer { admin_request, answer } => match self.checked(*admin_request) {
+                Request::Administer { admin_request, response } => match self.checked(*admin_request) {
                     Ok(admin_request) => {
                         self.ticket += 1;
-                        self.admin_requests.insert(self.ticket, answer);
+                        self.admin_requests.insert(self.ticket, response);
                         self.replica.administer(now, admin_request, self.ticket);
                     }
                     // The caller may have stopped waiting.
-                    Err(error) => drop(answer.send(Err(error))),
+                    Err(error) => drop(response.send(Err(error))),
                 },
-                Request::Note(note) => self.replica.note(note),
+                Request::Warn(warning) => self.replica.note(warning),
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {
                     if self.replica.engine().membership().contains(node) {
                         self.transport.suggest_address(node, &address);
                     }
                 }
-                Request::Snapshot(answer) => {
+                Request::Snapshot(response) => {
                     self.ticket += 1;
-                    self.snapshots.insert(self.ticket, answer);
+                    self.snapshots.insert(self.ticket, response);
                     self.replica.take_snapshot(self.ticket);
                 }
-                Request::Members(answer) => {
+                Request::Members(response) => {
                     // The caller may have stopped waiting.
-                    let _ = answer.send(self.replica.engine().membership().clone());
+                    let _ = response.send(self.replica.engine().membership().clone());
                 }
                 Request::Stop(done) => {
                     self.begin_to_stop(now).waiting.push(done);
@@ -91,7 +91,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
             self.replica.defer_commit_notice(false);
             self.replica.hand_over(now);
         }
-        let deadline = now + self.replica.options().request_deadline / 2;
+        let deadline = now + self.replica.config().request_deadline / 2;
         self.stopping.get_or_insert(Stopping { deadline, waiting: Vec::new() })
     }
 

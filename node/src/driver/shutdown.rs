@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};
 use crate::handle::request::Request;
-use crate::host::hosted_group::Tenancy;
+use crate::host::hosted_group::HostedGroup;
 use replica::SHUT_DOWN;
 use replica::caught;
 use replica::panic_message;
@@ -31,7 +31,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
 
     /// Fails the remaining requests, closes all parts, and then notifies the callers of `shutdown`.
     async fn end(mut self: Box<Self>, cause: String) {
-        self.tenancy.iter_mut().for_each(Tenancy::end);
+        self.hosted.iter_mut().for_each(HostedGroup::end);
         let mut waiting = self.stopping.take().unwrap_or_default().waiting;
         for request in self.inputs.close() {
             match request {
@@ -39,22 +39,22 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
                 request => request.refuse(Error::Stopped { cause: cause.as_str().into() }),
             }
         }
-        let Self { replica, worker, chunk_orders, log, transport, inputs, publisher, tenancy, .. } = *self;
+        let Self { replica, worker, snapshot_io, log, transport, inputs, publisher, hosted, .. } = *self;
         // A part that has panicked may do so again.
         let _ = caught(|| drop((transport, inputs, replica)));
-        if let Some(orders) = chunk_orders {
-            orders.end().await;
+        if let Some(snapshot_io_handle) = snapshot_io {
+            snapshot_io_handle.end().await;
         }
         let worker = worker.end().await;
         // Closing a log or dropping a large state may be slow. The caller of `shutdown` may reopen the directory only afterwards.
         let (closed, closing) = oneshot::channel::<()>();
         let close = move || drop((worker, log, closed));
-        match &tenancy {
-            Some(tenancy) => tenancy.pools().machines.run(close),
+        match &hosted {
+            Some(hosted) => hosted.pools().machines.run(close),
             None => drop(tokio::task::spawn_blocking(close)),
         }
         let _ = closing.await;
-        drop(tenancy);
+        drop(hosted);
         for done in waiting {
             let _ = done.send(());
         }
@@ -68,8 +68,8 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         let cause =
             format!("a part of it panicked (storage, transport, clock or engine): {}", panic_message(panic));
         let _ = caught(|| self.replica.stop(cause.clone()));
-        let _ = caught(|| self.answer_failed());
-        let _ = caught(|| self.act(Time::ZERO));
+        let _ = caught(|| self.send_failures());
+        let _ = caught(|| self.execute_actions(Time::ZERO));
         let cause = self.replica.stopped().map_or(cause, str::to_owned);
         self.publisher.end(&cause);
         cause

@@ -14,19 +14,19 @@ use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::{FutureExt, StreamExt};
 use tracing::Instrument;
 
-pub(crate) use crate::driver::snapshot_io::handle::ChunkOrders;
+pub(crate) use crate::driver::snapshot_io::handle::SnapshotIoHandle;
 use replica::panic_message;
 use replica::{Chunk, ChunkRead, ChunkWrite};
 
 /// A request to the snapshot I/O task.
 #[derive(Debug)]
-pub(crate) enum ChunkOrder {
+pub(crate) enum ChunkRequest {
     Read(ChunkRead),
     Write(ChunkWrite),
     /// Close the snapshot that was being sent to this peer.
-    Sent(NodeId),
+    CloseOutgoing(NodeId),
     /// Close the snapshot that was being received from this peer. If the peer sends again, the acknowledgement says where to resume.
-    Silent(NodeId),
+    CloseIncoming(NodeId),
 }
 
 /// The result of a [`ChunkRequest`].
@@ -56,7 +56,7 @@ pub(crate) enum ChunkReport {
 }
 
 /// The open snapshots that are being sent and received.
-pub(crate) struct Chunks {
+pub(crate) struct SnapshotIo {
     snapshots: Arc<dyn SnapshotStorage>,
     /// Bytes of a frame that are available for a chunk and its membership.
     frame_bytes_max: usize,
@@ -67,26 +67,26 @@ pub(crate) struct Chunks {
 
 /// A snapshot that is being received.
 struct Receiving {
-    delivery: IncomingSnapshot,
+    incoming: IncomingSnapshot,
     writer: Box<dyn SnapshotWriter>,
 }
 
-impl Chunks {
+impl SnapshotIo {
     /// Spawns the task, and returns its handle and its reports. The task ends when the handle is dropped.
     pub(crate) fn spawn(
         snapshots: Arc<dyn SnapshotStorage>,
         frame_bytes_max: usize,
-    ) -> (ChunkOrders, UnboundedReceiver<ChunkReport>) {
-        let (order, mut orders) = mpsc::unbounded();
+    ) -> (SnapshotIoHandle, UnboundedReceiver<ChunkReport>) {
+        let (sender, mut requests) = mpsc::unbounded();
         let (report, reports) = mpsc::unbounded();
         let reporter = report.clone();
         let mut chunks =
             Self { snapshots, frame_bytes_max, sending: BTreeMap::new(), receiving: BTreeMap::new() };
         let work = async move {
-            while let Some(order) = orders.next().await {
-                let told = chunks.carry_out(order).await;
+            while let Some(request) = requests.next().await {
+                let outcome = chunks.execute(request).await;
                 // The node may have stopped meanwhile.
-                told.into_iter().for_each(|told| drop(reporter.unbounded_send(told)));
+                outcome.into_iter().for_each(|outcome| drop(reporter.unbounded_send(outcome)));
             }
         };
         let catch_panic = async move {
@@ -96,24 +96,24 @@ impl Chunks {
             }
         };
         let task = tokio::spawn(catch_panic.in_current_span());
-        (ChunkOrders::new(order, task), reports)
+        (SnapshotIoHandle::new(sender, task), reports)
     }
 
-    async fn carry_out(&mut self, order: ChunkOrder) -> Option<ChunkReport> {
-        Some(match order {
-            ChunkOrder::Read(read) => {
+    async fn execute(&mut self, request: ChunkRequest) -> Option<ChunkReport> {
+        Some(match request {
+            ChunkRequest::Read(read) => {
                 let to = read.to;
                 ChunkReport::Read { to, chunk: self.read(read).await }
             }
-            ChunkOrder::Write(write) => match self.write(write).await {
+            ChunkRequest::Write(write) => match self.write(write).await {
                 Ok(report) => report,
                 Err(error) => ChunkReport::Failed { cause: error.to_string() },
             },
-            ChunkOrder::Sent(to) => {
+            ChunkRequest::CloseOutgoing(to) => {
                 self.sending.remove(&to);
                 return None;
             }
-            ChunkOrder::Silent(from) => {
+            ChunkRequest::CloseIncoming(from) => {
                 self.receiving.remove(&from);
                 return None;
             }
@@ -134,11 +134,11 @@ impl Chunks {
         let mark = reader.mark().clone();
         // The header of every chunk contains the membership.
         let members = mark.membership.encode().len();
-        let room = self.frame_bytes_max.saturating_sub(members).min(SNAPSHOT_CHUNK_BYTES_MAX);
-        if room == 0 {
+        let capacity = self.frame_bytes_max.saturating_sub(members).min(SNAPSHOT_CHUNK_BYTES_MAX);
+        if capacity == 0 {
             return Err(format!("its members take {members} bytes, and a frame has room for no more"));
         }
-        let bytes = reader.read_at(offset, room).await.map_err(|error| error.to_string())?;
+        let bytes = reader.read_at(offset, capacity).await.map_err(|error| error.to_string())?;
         if offset + bytes.len() as u64 >= total {
             self.sending.remove(&to);
         }
@@ -149,22 +149,22 @@ impl Chunks {
         let ChunkWrite { from, store, chunk } = write;
         let Chunk { mark, total, offset, bytes } = chunk;
         let index = mark.index;
-        let delivery = IncomingSnapshot { mark, store, len: total };
-        let known = self.receiving.remove(&from).filter(|receiving| receiving.delivery == delivery);
+        let incoming = IncomingSnapshot { mark, store, len: total };
+        let known = self.receiving.remove(&from).filter(|receiving| receiving.incoming == incoming);
         let mut receiving = match known {
             Some(receiving) => receiving,
             // Part of the snapshot may have arrived before this node restarted.
-            None => Receiving { writer: self.snapshots.receive(&delivery).await?, delivery },
+            None => Receiving { writer: self.snapshots.receive(&incoming).await?, incoming },
         };
         if receiving.writer.len() == offset && bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX {
             receiving.writer.append(bytes).await?;
         }
         let written = receiving.writer.len();
         if written >= total {
-            let Receiving { writer, delivery } = receiving;
+            let Receiving { writer, incoming } = receiving;
             writer.finish().await?;
-            self.receiving.retain(|_, other| other.delivery.mark.index > index);
-            return Ok(ChunkReport::Received { from, mark: delivery.mark, total });
+            self.receiving.retain(|_, other| other.incoming.mark.index > index);
+            return Ok(ChunkReport::Received { from, mark: incoming.mark, total });
         }
         self.receiving.insert(from, receiving);
         Ok(ChunkReport::Written { from, index, offset: written })
@@ -201,11 +201,11 @@ mod tests {
             block_on(writer.finish()).unwrap();
             let (sending, receiving) = (BTreeMap::new(), BTreeMap::new());
             let mut chunks =
-                Chunks { snapshots, frame_bytes_max: frame_bytes_max - 1024, sending, receiving };
-            let piece = block_on(chunks.read(ChunkRead { to: NodeId(2), index: None, offset: 0 })).unwrap();
-            assert!(!piece.bytes.is_empty());
-            assert!(piece.bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX);
-            let frame = HEAD_BYTES + members + piece.bytes.len();
+                SnapshotIo { snapshots, frame_bytes_max: frame_bytes_max - 1024, sending, receiving };
+            let chunk = block_on(chunks.read(ChunkRead { to: NodeId(2), index: None, offset: 0 })).unwrap();
+            assert!(!chunk.bytes.is_empty());
+            assert!(chunk.bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX);
+            let frame = HEAD_BYTES + members + chunk.bytes.len();
             assert!(frame <= frame_bytes_max, "{count} members: {frame} bytes");
         }
     }

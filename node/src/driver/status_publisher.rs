@@ -14,13 +14,13 @@ use replica::{RUNTIME_GONE, SHUT_DOWN, Status};
 pub(crate) struct StatusPublisher {
     channel: StatusChannel,
     /// The key of the last published status.
-    shown: Option<Published>,
+    published: Option<StatusKey>,
     /// The earliest time at which changed indexes are published again.
     next: Time,
     /// Whether the status has changed since it was published.
     stale: bool,
     /// The time after which the fields outside [`StatusKey`] are refreshed.
-    look: Time,
+    refresh_at: Time,
     connections: u64,
 }
 
@@ -32,24 +32,24 @@ struct StatusChannel {
 
 /// The parts of a status that are compared to detect a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Published {
-    standing: EngineStatus,
+struct StatusKey {
+    engine_status: EngineStatus,
     applied: Index,
     snapshot: Index,
-    notes: u64,
+    warnings: u64,
     /// The counter of changes in the members' versions.
     upgrades: u64,
     /// The counter of the transport's connection events.
     connections: u64,
 }
 
-impl Published {
+impl StatusKey {
     fn of<E: Engine, P, R>(replica: &Replica<E, P, R>, connections: u64) -> Self {
         Self {
-            standing: replica.standing(),
+            engine_status: replica.standing(),
             applied: replica.applied_index(),
             snapshot: replica.snapshot_index(),
-            notes: replica.noted(),
+            warnings: replica.noted(),
             upgrades: replica.upgrade_changes(),
             connections,
         }
@@ -57,19 +57,19 @@ impl Published {
 
     /// Returns the fields whose changes are published at once, and logged.
     const fn role_and_leader(&self) -> (Role, Option<NodeId>) {
-        (self.standing.role, self.standing.leader)
+        (self.engine_status.role, self.engine_status.leader)
     }
 
     const fn generation(&self) -> Generation {
-        self.standing.generation
+        self.engine_status.generation
     }
 }
 
 /// Maximum lag of the published indexes. Changes of role, leader, generation and cluster version are published at once.
-const SHOWN_EVERY: Duration = Duration::from_millis(5);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum interval between refreshes of the fields that change without an entry, such as peer progress and connection errors. The refresh
 /// happens at the next event, such as a leader's heartbeat. It sets no timer.
-const LOOKED_AT_EVERY: Duration = Duration::from_millis(100);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 impl StatusPublisher {
     /// Returns a publisher, and the receivers for the node's handles.
@@ -78,7 +78,14 @@ impl StatusPublisher {
             StatusChannel { status: watch::Sender::new(status), upgrade: watch::Sender::new(upgrade) };
         let shared = SharedStatus::new(channel.status.subscribe(), channel.upgrade.subscribe());
         (
-            Self { channel, shown: None, next: Time::ZERO, stale: false, look: Time::ZERO, connections: 0 },
+            Self {
+                channel,
+                published: None,
+                next: Time::ZERO,
+                stale: false,
+                refresh_at: Time::ZERO,
+                connections: 0,
+            },
             shared,
         )
     }
@@ -100,25 +107,27 @@ impl StatusPublisher {
         transport: &impl Transport,
         now: Time,
     ) -> bool {
-        let current = Published::of(replica, self.connections);
-        let Some(shown) = self.shown.filter(|shown| shown.role_and_leader() == current.role_and_leader())
+        let current = StatusKey::of(replica, self.connections);
+        let Some(published) =
+            self.published.filter(|published| published.role_and_leader() == current.role_and_leader())
         else {
-            log_standing(replica, now, self.shown);
+            log_role(replica, now, self.published);
             self.publish(replica, transport, now, current);
             return true;
         };
-        self.stale = shown != current;
-        let is_urgent = shown.generation() != current.generation() || shown.upgrades != current.upgrades;
+        self.stale = published != current;
+        let is_urgent =
+            published.generation() != current.generation() || published.upgrades != current.upgrades;
         let due = self.stale && (now >= self.next || is_urgent);
         if due {
             self.publish(replica, transport, now, current);
-        } else if !self.stale && now >= self.look {
-            self.look = now + LOOKED_AT_EVERY;
+        } else if !self.stale && now >= self.refresh_at {
+            self.refresh_at = now + REFRESH_INTERVAL;
             let status = status_of(replica, transport.peers());
-            self.channel.status.send_if_modified(|shown| {
-                let is_news = *shown != status;
-                *shown = status;
-                is_news
+            self.channel.status.send_if_modified(|published| {
+                let has_changed = *published != status;
+                *published = status;
+                has_changed
             });
         }
         due
@@ -129,16 +138,16 @@ impl StatusPublisher {
         replica: &Replica<E, P, R>,
         transport: &impl Transport,
         now: Time,
-        shown: Published,
+        published: StatusKey,
     ) {
-        self.next = now + SHOWN_EVERY;
-        if self.shown.is_none_or(|before| before.upgrades != shown.upgrades) {
+        self.next = now + PUBLISH_INTERVAL;
+        if self.published.is_none_or(|before| before.upgrades != published.upgrades) {
             self.channel.upgrade.send_replace(replica.upgrade());
         }
         self.channel.set(status_of(replica, transport.peers()));
-        self.shown = Some(shown);
+        self.published = Some(published);
         self.stale = false;
-        self.look = self.next.max(now + LOOKED_AT_EVERY);
+        self.refresh_at = self.next.max(now + REFRESH_INTERVAL);
     }
 
     /// Publishes the final status of a node that stops.
@@ -202,17 +211,17 @@ pub(crate) fn status_of<E: Engine, P, R>(
     replica: &Replica<E, P, R>,
     connections: Vec<PeerConnection>,
 ) -> Status {
-    let standing = replica.standing();
+    let engine_status = replica.standing();
     let mut peers = Vec::new();
     replica.engine().progress(&mut peers);
     Status {
         node: replica.identity().node,
         engine: E::NAME,
-        role: standing.role,
-        generation: standing.generation,
-        leader: standing.leader,
-        last: standing.last,
-        commit: standing.commit,
+        role: engine_status.role,
+        generation: engine_status.generation,
+        leader: engine_status.leader,
+        last: engine_status.last,
+        commit: engine_status.commit,
         applied: replica.applied_index(),
         snapshot: replica.snapshot_index(),
         membership: replica.engine().membership().clone(),
@@ -226,22 +235,25 @@ pub(crate) fn status_of<E: Engine, P, R>(
 }
 
 /// Logs a change of role or leader. Recordings of a cluster are built from these fields. `starts` marks the first line of a process.
-fn log_standing<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, shown: Option<Published>) {
+fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: Option<StatusKey>) {
     // When a host fails, thousands of groups change their leader. The other hosts log that once, so groups log at debug level.
     macro_rules! log {
         ($($line:tt)*) => {
             if replica.is_hosted() { tracing::debug!($($line)*) } else { tracing::info!($($line)*) }
         };
     }
-    let standing = replica.standing();
-    let (node, generation, commit) = (replica.identity().node.0, standing.generation, standing.commit.0);
-    let (role, starts) = (standing.role.as_str(), shown.is_none().then_some(true));
-    let led = shown.filter(|shown| shown.standing.role == Role::Leader && standing.role != Role::Leader);
-    if let Some(led) = led.map(|shown| shown.generation()) {
+    let engine_status = replica.standing();
+    let (node, generation, commit) =
+        (replica.identity().node.0, engine_status.generation, engine_status.commit.0);
+    let (role, starts) = (engine_status.role.as_str(), published.is_none().then_some(true));
+    let led = published.filter(|published| {
+        published.engine_status.role == Role::Leader && engine_status.role != Role::Leader
+    });
+    if let Some(led) = led.map(|published| published.generation()) {
         let cause = replica.why_leadership_ended(now, led);
         log!(node, generation = %led, role, commit, "lost leadership: {cause}");
     }
-    let what = match (standing.role, standing.leader) {
+    let what = match (engine_status.role, engine_status.leader) {
         (Role::Leader, _) => "became leader".to_owned(),
         (Role::Peer, _) => "became a member; this engine has no leader".to_owned(),
         (Role::Candidate, _) => "started an election".to_owned(),

@@ -144,8 +144,8 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     async fn administer(&self, admin_request: AdminRequest) -> Result<(), Error> {
-        let (answer, receiver) = oneshot::channel();
-        self.shared().send(Request::Administer { admin_request: Box::new(admin_request), answer })?;
+        let (response, receiver) = oneshot::channel();
+        self.shared().send(Request::Administer { admin_request: Box::new(admin_request), response })?;
         receiver.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }))
     }
 }
@@ -168,28 +168,28 @@ mod tests {
     use crate::fixtures::follower;
     use crate::fixtures::{Idle, identity};
     use crate::handle::budget::Budget;
-    use crate::handle::shared::{RequestSender, Shared};
+    use crate::handle::shared::{NodeShared, RequestSender};
     use replica::NodeConfig;
     use replica::Upgrade;
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
-        let options = NodeConfig::default();
-        let (budget, requests, mut asked) = Budget::channel(options.request_bytes_max, None);
+        let config = NodeConfig::default();
+        let (budget, requests, mut asked) = Budget::channel(config.request_bytes_max, None);
         let (publisher, status) = StatusPublisher::new(follower(), Upgrade::default());
         let snapshots = Weak::<NoSnapshots>::new();
-        let shared = Shared::new(
+        let shared = NodeShared::new(
             &identity(),
             GroupId::ZERO,
             std::sync::Arc::default(),
             RequestSender { requests, budget },
             status,
-            &options,
+            &config,
             snapshots,
         );
-        let mut answer = pin!(ask(Node::new(shared)));
+        let mut response = pin!(ask(Node::new(shared)));
         loop {
-            assert!(answer.as_mut().now_or_never().is_none(), "the node has not ended yet");
+            assert!(response.as_mut().now_or_never().is_none(), "the node has not ended yet");
             match asked.try_recv().ok() {
                 Some(Request::Read { read, .. }) => read(Ok(&Idle)),
                 Some(request) => drop(request),
@@ -197,7 +197,7 @@ mod tests {
             }
         }
         publisher.end("the disk panicked");
-        answer.now_or_never().expect("the node has ended").err().expect("no node answered")
+        response.now_or_never().expect("the node has ended").err().expect("no node answered")
     }
 
     #[test]

@@ -71,17 +71,17 @@ impl<S: StateMachine, D> Node<S, D> {
         let writer = BackupWriter::begin(to, &info, &S::Command::form()).await;
         let mut writer = writer.map_err(unwritten(done))?;
         while done < snapshot.len() {
-            let piece = piece(&*snapshot, done).await?;
-            writer.append(&piece).await.map_err(unwritten(done))?;
-            done += piece.len() as u64;
+            let chunk = read_chunk(&*snapshot, done).await?;
+            writer.append(&chunk).await.map_err(unwritten(done))?;
+            done += chunk.len() as u64;
         }
         info.checksum = writer.finish().await.map_err(unwritten(done))?;
         Ok(info)
     }
 
     async fn describe(&self, snapshot: &dyn SnapshotReader) -> Result<BackupInfo, Error> {
-        let begins = piece(snapshot, 0).await?;
-        let header = SnapshotHeader::read_from(&mut &*begins).map_err(|failure| refused(failure.0))?;
+        let first_chunk = read_chunk(snapshot, 0).await?;
+        let header = SnapshotHeader::read_from(&mut &*first_chunk).map_err(|failure| refused(failure.0))?;
         Ok(BackupInfo {
             cluster: self.cluster().clone(),
             engine: self.shared().engine.0.to_owned(),
@@ -97,17 +97,17 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-async fn piece(snapshot: &dyn SnapshotReader, offset: u64) -> Result<Bytes, Error> {
-    let piece = read(snapshot.read_at(offset, SNAPSHOT_CHUNK_BYTES_MAX)).await?;
-    if piece.is_empty() {
+async fn read_chunk(snapshot: &dyn SnapshotReader, offset: u64) -> Result<Bytes, Error> {
+    let chunk = read(snapshot.read_at(offset, SNAPSHOT_CHUNK_BYTES_MAX)).await?;
+    if chunk.is_empty() {
         return Err(refused(format!("the snapshot ends after {offset} of its {} bytes", snapshot.len())));
     }
-    Ok(piece)
+    Ok(chunk)
 }
 
 /// Awaits an operation of the snapshot storage, and converts its errors and panics to [`Error::Refused`].
-async fn read<T>(asked: impl Future<Output = Result<T, StorageError>>) -> Result<T, Error> {
-    let cause = match AssertUnwindSafe(asked).catch_unwind().await {
+async fn read<T>(operation: impl Future<Output = Result<T, StorageError>>) -> Result<T, Error> {
+    let cause = match AssertUnwindSafe(operation).catch_unwind().await {
         Ok(Ok(done)) => return Ok(done),
         Ok(Err(error)) => error.to_string(),
         Err(panic) => format!("its storage panicked: {}", panic_message(&*panic)),

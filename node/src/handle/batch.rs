@@ -39,13 +39,13 @@ impl<S: StateMachine, D> Node<S, D> {
     where
         I: IntoIterator<Item = S::Command>,
     {
-        let handed = self.encode_batch(commands).map(|(count, commands)| {
+        let submitted = self.encode_batch(commands).map(|(count, commands)| {
             let request = move |commands, bytes| Request::propose_batch(count, commands, bytes);
-            (count > 0).then(|| self.hand_over_when_room(Ok(commands), request, |(_, answers)| answers))
+            (count > 0).then(|| self.submit(Ok(commands), request, |(_, responses)| responses))
         });
         async move {
-            match handed? {
-                Some(answers) => answers.await,
+            match submitted? {
+                Some(responses) => responses.await,
                 None => Ok(Vec::new()),
             }
         }

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 
-use crate::handle::host_budget::{HostBudget, Waiting};
+use crate::handle::host_budget::{HostBudget, HostWaiter};
 use crate::lock::lock;
 
 /// A fair semaphore of bytes. It sends each waiting request `T` to the node as soon as the request's bytes are acquired.
@@ -157,7 +157,7 @@ impl<T: Send + 'static> Budget<T> {
     }
 }
 
-impl<T: Send + 'static> Waiting for Budget<T> {
+impl<T: Send + 'static> HostWaiter for Budget<T> {
     fn grant(&self, bytes: usize) -> usize {
         let queue = self.lock();
         self.waits_for_host.store(false, SeqCst);
@@ -190,7 +190,7 @@ mod tests {
 
     use super::*;
 
-    fn handed_in<T>(node: &mut UnboundedReceiver<T>) -> Vec<T> {
+    fn received<T>(node: &mut UnboundedReceiver<T>) -> Vec<T> {
         std::iter::from_fn(|| node.try_recv().ok()).collect()
     }
 
@@ -212,15 +212,15 @@ mod tests {
         assert!(small.try_take(6));
         let _tokens = (large.wait(9, "large").unwrap(), small.wait(2, "small").unwrap());
         small.release(3);
-        assert!(handed_in(&mut of_small).is_empty() && handed_in(&mut of_large).is_empty());
+        assert!(received(&mut of_small).is_empty() && received(&mut of_large).is_empty());
         small.release(3);
-        assert_eq!((handed_in(&mut of_large), handed_in(&mut of_small)), (vec!["large"], vec![]));
+        assert_eq!((received(&mut of_large), received(&mut of_small)), (vec!["large"], vec![]));
         large.release(9);
-        assert_eq!(handed_in(&mut of_small), ["small"]);
+        assert_eq!(received(&mut of_small), ["small"]);
         // Bytes that the host grants for a cancelled request are released.
         drop(large.wait(9, "given up").unwrap());
         small.release(2);
-        assert!(small.try_take(10) && handed_in(&mut of_large).is_empty());
+        assert!(small.try_take(10) && received(&mut of_large).is_empty());
     }
 
     #[test]
@@ -231,9 +231,9 @@ mod tests {
             [(6, "large"), (4, "small")].map(|(bytes, request)| budget.wait(bytes, request).unwrap());
         budget.release(5);
         assert!(!budget.try_take(1));
-        assert!(handed_in(&mut node).is_empty());
+        assert!(received(&mut node).is_empty());
         budget.release(5);
-        assert_eq!(handed_in(&mut node), ["large", "small"]);
+        assert_eq!(received(&mut node), ["large", "small"]);
         assert!(!budget.try_take(1));
         // The requests are in flight, even if no client waits for their responses.
         drop(tokens);
@@ -248,9 +248,9 @@ mod tests {
         assert!(budget.try_take(8));
         let gone = budget.wait(7, "gone").unwrap();
         let _next = budget.wait(2, "next").unwrap();
-        assert!(handed_in(&mut node).is_empty());
+        assert!(received(&mut node).is_empty());
         drop(gone);
-        assert_eq!(handed_in(&mut node), ["next"]);
+        assert_eq!(received(&mut node), ["next"]);
         budget.release(10);
         assert!(budget.try_take(10));
     }
@@ -259,7 +259,7 @@ mod tests {
     fn who_finds_room_after_all_does_not_wait() {
         let (budget, _handle, mut node) = Budget::channel(10, None);
         let _token = budget.wait(10, "lucky").unwrap();
-        assert_eq!(handed_in(&mut node), ["lucky"]);
+        assert_eq!(received(&mut node), ["lucky"]);
     }
 
     #[test]
@@ -268,9 +268,9 @@ mod tests {
         let client = || {
             for _ in 0..20_000 {
                 assert!(budget.try_take(10) && handle.send(None).is_ok());
-                let (answer, answered) = mpsc::channel();
-                let _token = budget.wait(10, Some(answer)).unwrap();
-                answered.recv_timeout(Duration::from_secs(20)).expect("it has had its turn");
+                let (response, responded) = mpsc::channel();
+                let _token = budget.wait(10, Some(response)).unwrap();
+                responded.recv_timeout(Duration::from_secs(20)).expect("it has had its turn");
             }
         };
         thread::scope(|scope| {
@@ -278,7 +278,7 @@ mod tests {
             while !client.is_finished() {
                 if let Ok(request) = node.try_recv() {
                     budget.release(10);
-                    request.into_iter().for_each(|answer| answer.send(()).unwrap());
+                    request.into_iter().for_each(|response| response.send(()).unwrap());
                 }
             }
         });
@@ -295,9 +295,9 @@ mod tests {
     }
 
     /// A request that uses the budget when it is dropped.
-    struct Meddler(Arc<Budget<Self>>);
+    struct Reentrant(Arc<Budget<Self>>);
 
-    impl Drop for Meddler {
+    impl Drop for Reentrant {
         fn drop(&mut self) {
             self.0.release(0);
             drop(self.0.lock());
@@ -307,7 +307,7 @@ mod tests {
     #[test]
     fn what_goes_with_a_request_may_come_again() {
         let (budget, handle, node) = Budget::channel(10, None);
-        let wait = |bytes| budget.wait(bytes, Meddler(budget.clone()));
+        let wait = |bytes| budget.wait(bytes, Reentrant(budget.clone()));
         let [_first, given_up, _second, _third] = [8; 4].map(wait);
         drop(given_up);
         drop(node);

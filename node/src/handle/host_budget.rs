@@ -11,13 +11,13 @@ pub(crate) struct HostBudget {
     bytes_max: usize,
     taken: AtomicUsize,
     /// The groups whose first request waits for capacity, with that request's bytes, in FIFO order.
-    waiting: Mutex<VecDeque<(usize, Weak<dyn Waiting>)>>,
+    waiting: Mutex<VecDeque<(usize, Weak<dyn HostWaiter>)>>,
     /// Length of `waiting`, readable without the lock. It follows the same `SeqCst` protocol as `Budget::queued`.
     queued: AtomicUsize,
 }
 
 /// A group's budget that waits for the host's budget.
-pub(crate) trait Waiting: Send + Sync {
+pub(crate) trait HostWaiter: Send + Sync {
     /// Notifies the group that it has left the queue with `bytes` acquired. Returns the bytes that the group no longer needs.
     fn grant(&self, bytes: usize) -> usize;
 }
@@ -48,7 +48,7 @@ impl HostBudget {
     pub(crate) fn take_or_queue(
         &self,
         bytes: usize,
-        group: Weak<dyn Waiting>,
+        group: Weak<dyn HostWaiter>,
         is_queued: &AtomicBool,
     ) -> bool {
         let mut waiting = lock(&self.waiting);

@@ -28,9 +28,9 @@ use futures::future::{Either, ready, select};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
-use crate::handle::request::{Request, WithAnswer};
-use crate::handle::shared::Shared;
-use crate::handle::ticket::{ReadFn, Written};
+use crate::handle::request::{Request, WithReceiver};
+use crate::handle::shared::NodeShared;
+use crate::handle::ticket::{ReadFn, WriteResult};
 use replica::NODE_STOPPED;
 use replica::ReadLevel;
 use replica::{SessionAnswer, UNIQUE_SESSION};
@@ -39,7 +39,7 @@ use replica::{SessionAnswer, UNIQUE_SESSION};
 ///
 /// `S` is the state machine. `D` is the default engine of [`builder`](Self::builder). The node itself may run another engine.
 pub struct Node<S: StateMachine, D = ()> {
-    shared: Arc<Shared<S>>,
+    shared: Arc<NodeShared<S>>,
     default_engine: PhantomData<fn() -> D>,
 }
 
@@ -47,11 +47,11 @@ pub struct Node<S: StateMachine, D = ()> {
 const READ_BYTES: usize = 128;
 
 impl<S: StateMachine, D> Node<S, D> {
-    pub(crate) fn new(shared: Shared<S>) -> Self {
+    pub(crate) fn new(shared: NodeShared<S>) -> Self {
         Self { shared: Arc::new(shared), default_engine: PhantomData }
     }
 
-    pub(crate) fn shared(&self) -> &Shared<S> {
+    pub(crate) fn shared(&self) -> &NodeShared<S> {
         &self.shared
     }
 
@@ -88,7 +88,7 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<S::Response, Error>> + Send + use<S, D> {
-        self.hand_over_when_room(self.encode(command), Request::propose, |(_, answer)| answer)
+        self.submit(self.encode(command), Request::propose, |(_, response)| response)
     }
 
     /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read at [`ReadLevel::AtLeast`] with that index
@@ -100,7 +100,7 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<(Index, S::Response), Error>> + Send + use<S, D> {
-        self.hand_over_when_room(self.encode(command), Request::propose, identity)
+        self.submit(self.encode(command), Request::propose, identity)
     }
 
     /// Proposes a request of a client session. The encoded `command` is applied exactly once, however often and on whichever nodes it is
@@ -132,7 +132,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> impl Future<Output = Result<(Index, SessionAnswer), Error>> + Send + use<S, D> {
         let (op, bytes) = (SessionOp::Open { idle_max_ms }, Bytes::from_static(UNIQUE_SESSION));
         let request = move |command, bytes| Request::propose_in_session(op, command, bytes, identity);
-        self.hand_over_when_room(Ok(Encoded { bytes, ..Encoded::default() }), request, identity)
+        self.submit(Ok(Encoded { bytes, ..Encoded::default() }), request, identity)
     }
 
     /// Proposes a session request like [`propose_in_session`](Self::propose_in_session), and passes the response to `keep` before the next
@@ -156,12 +156,12 @@ impl<S: StateMachine, D> Node<S, D> {
             SessionOp::Open { .. } | SessionOp::Close { .. } => Ok(Encoded::default()),
         };
         let request = move |command, bytes| Request::propose_in_session(op, command, bytes, keep);
-        self.hand_over_when_room(checked, request, identity)
+        self.submit(checked, request, identity)
     }
 
     /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost. `pick`
     /// maps the index and the response to the caller's result.
-    pub(crate) fn hand_over_when_room<A, R, B, T>(
+    pub(crate) fn submit<A, R, B, T>(
         &self,
         command: Result<Encoded, Error>,
         request: R,
@@ -169,38 +169,38 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> impl Future<Output = Result<B, Error>> + Send + use<S, D, A, R, B, T>
     where
         A: Send + 'static,
-        R: FnOnce(Bytes, usize) -> WithAnswer<S, A> + Send + 'static,
+        R: FnOnce(Bytes, usize) -> WithReceiver<S, A> + Send + 'static,
         B: Send + 'static,
         T: FnOnce((Index, A)) -> B + Send + 'static,
     {
-        let answered = |answer: Result<Written<A>, RecvError>| {
-            answer.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED })).map(pick)
+        let responded = |response: Result<WriteResult<A>, RecvError>| {
+            response.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED })).map(pick)
         };
         if let Ok(Encoded { bytes, version }) = &command
-            && !self.shared.is_in_force(*version)
+            && !self.shared.is_agreed(*version)
         {
             let (shared, bytes, version) = (self.shared.clone(), bytes.clone(), *version);
             let late = async move {
-                shared.comes_in_force(version).await?;
+                shared.wait_until_agreed(version).await?;
                 let cost = shared.cost_of(bytes.len());
-                let (request, answer) = request(bytes, cost);
-                let _token = shared.hand_in_or_wait(cost, request)?;
-                answered(answer.await)
+                let (request, response) = request(bytes, cost);
+                let _token = shared.submit_or_wait(cost, request)?;
+                responded(response.await)
             };
             return late.boxed().right_future();
         }
         // Every client moves this future, so keep it small by boxing the rare cases.
-        let handed_in = command.and_then(|command| {
+        let submitted = command.and_then(|command| {
             let bytes = self.shared.cost_of(command.bytes.len());
-            let (request, answer) = request(command.bytes, bytes);
-            Ok((self.shared.hand_in_or_wait(bytes, request)?, answer))
+            let (request, response) = request(command.bytes, bytes);
+            Ok((self.shared.submit_or_wait(bytes, request)?, response))
         });
-        let late = match handed_in {
-            Ok((None, answer)) => return answer.map(answered).left_future(),
-            Ok((Some(token), answer)) => {
+        let late = match submitted {
+            Ok((None, response)) => return response.map(responded).left_future(),
+            Ok((Some(token), response)) => {
                 // A client that waits for the budget holds a handle, so that the node does not stop meanwhile.
                 let waiting = (token, self.shared.clone());
-                answer.inspect(move |_| drop(waiting)).map(answered).boxed()
+                response.inspect(move |_| drop(waiting)).map(responded).boxed()
             }
             Err(refused) => ready(Err(refused)).boxed(),
         };
@@ -215,21 +215,21 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<S::Response, Error>> + Send + use<S, D> {
-        let handed = self.encode(command).and_then(|Encoded { bytes: command, version }| {
-            if !self.shared.is_in_force(version) {
+        let submitted = self.encode(command).and_then(|Encoded { bytes: command, version }| {
+            if !self.shared.is_agreed(version) {
                 self.shared
                     .status
                     .upgrade(|upgrade| upgrade.allows(version))
                     .unwrap_or_else(|| Err(about_to_agree(version)))?;
             }
             let bytes = self.shared.cost_of(command.len());
-            let (request, answer) = Request::propose(command, bytes);
-            self.shared.hand_in(bytes, request)?;
-            Ok(answer)
+            let (request, response) = Request::propose(command, bytes);
+            self.shared.try_submit(bytes, request)?;
+            Ok(response)
         });
         async move {
-            let answered = handed?.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }));
-            answered.map(|(_, answer)| answer)
+            let responded = submitted?.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }));
+            responded.map(|(_, response)| response)
         }
     }
 
@@ -276,18 +276,18 @@ impl<S: StateMachine, D> Node<S, D> {
         let (sender, receiver) = oneshot::channel();
         let read: ReadFn<S> = Box::new(move |state| {
             let panicked = |_| Error::Refused { reason: "the read panicked".to_owned() };
-            let answer =
+            let response =
                 state.and_then(|state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(panicked));
-            let unsent = sender.send(answer);
+            let unsent = sender.send(response);
             // If the caller has stopped waiting, the result is dropped here, which may panic too.
             let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
         });
         let bytes = shared.cost_of(READ_BYTES);
-        let handed_in = shared.hand_in_or_wait(bytes, Request::Read { level, read, bytes });
+        let submitted = shared.submit_or_wait(bytes, Request::Read { level, read, bytes });
         async move {
-            let _token = handed_in?;
+            let _token = submitted?;
             match receiver.await {
-                Ok(answer) => answer,
+                Ok(response) => response,
                 Err(_) => Err(shared.ended().await),
             }
         }

@@ -46,9 +46,4 @@ impl<S: StateMachine, D> Node<S, D> {
         let settled = status.wait_for(|status| status.leader.is_some() || status.stopped.is_some()).await;
         settled.ok().and_then(|status| status.leader).ok_or_else(|| self.shared.stopped())
     }
-
-    #[deprecated(note = "it is called `wait_for_leader`; `status().leader` does not wait")]
-    pub async fn leader(&self) -> Result<NodeId, Error> {
-        self.wait_for_leader().await
-    }
 }

@@ -4,40 +4,40 @@ use std::sync::Arc;
 use std::{fmt, mem};
 
 /// Bytes of the request budget. Dropping the permit releases them, however the request ends.
-pub(crate) struct Share {
+pub(crate) struct Permit {
     bytes: usize,
-    issuer: Issuer,
+    issuer: PermitIssuer,
 }
 
 /// Creates the permits of a budget. The driver creates them when it receives requests. If clients did, their threads would contend on the
 /// reference count.
 #[derive(Clone)]
-pub(crate) struct Issuer(Arc<Release>);
+pub(crate) struct PermitIssuer(Arc<Release>);
 
 /// A function that returns a number of bytes to the budget.
 type Release = dyn Fn(usize) + Send + Sync;
 
-impl Issuer {
+impl PermitIssuer {
     pub(crate) fn new(release: impl Fn(usize) + Send + Sync + 'static) -> Self {
         Self(Arc::new(release))
     }
 
     /// Returns the permit of a request that has acquired `bytes`.
-    pub(crate) fn share(&self, bytes: usize) -> Share {
-        Share { bytes, issuer: self.clone() }
+    pub(crate) fn permit(&self, bytes: usize) -> Permit {
+        Permit { bytes, issuer: self.clone() }
     }
 }
 
-impl Share {
+impl Permit {
     /// Moves the bytes of all `permits` into 1 permit, so that a single access to the budget releases them.
-    pub(crate) fn merged<'a>(mut shares: impl Iterator<Item = &'a mut Self>) -> Option<Self> {
-        let first = shares.next()?;
-        let others: usize = shares.map(|share| mem::take(&mut share.bytes)).sum();
-        Some(first.issuer.share(mem::take(&mut first.bytes) + others))
+    pub(crate) fn merged<'a>(mut permits: impl Iterator<Item = &'a mut Self>) -> Option<Self> {
+        let first = permits.next()?;
+        let others: usize = permits.map(|permit| mem::take(&mut permit.bytes)).sum();
+        Some(first.issuer.permit(mem::take(&mut first.bytes) + others))
     }
 }
 
-impl Drop for Share {
+impl Drop for Permit {
     #[inline]
     fn drop(&mut self) {
         if self.bytes > 0 {
@@ -46,7 +46,7 @@ impl Drop for Share {
     }
 }
 
-impl fmt::Debug for Share {
+impl fmt::Debug for Permit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Share({} bytes)", self.bytes)
     }
@@ -61,11 +61,11 @@ mod tests {
     #[test]
     fn every_byte_returns_once() {
         let (release, released) = channel();
-        let issuer = Issuer::new(move |bytes| release.send(bytes).unwrap());
-        let mut shares = [1, 20, 300].map(|bytes| issuer.share(bytes));
-        drop(Share::merged(shares[1..].iter_mut()));
+        let issuer = PermitIssuer::new(move |bytes| release.send(bytes).unwrap());
+        let mut permits = [1, 20, 300].map(|bytes| issuer.permit(bytes));
+        drop(Permit::merged(permits[1..].iter_mut()));
         assert!(released.try_iter().eq([320]));
-        drop(shares);
+        drop(permits);
         assert!(released.try_iter().eq([1]));
     }
 }

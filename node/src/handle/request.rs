@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
 use tokio::sync::oneshot;
 
-use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, Written};
+use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
 use replica::AdminRequest;
 use replica::ReadLevel;
 use replica::SessionAnswer;
@@ -16,9 +16,9 @@ pub(crate) enum Request<S: StateMachine> {
     ProposeBatch { count: u32, commands: Bytes, waiter: Waiter<S::Response>, bytes: usize },
     ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter<S::Response>, bytes: usize },
     Read { level: ReadLevel, read: ReadFn<S>, bytes: usize },
-    Administer { admin_request: Box<AdminRequest>, answer: oneshot::Sender<Result<(), Error>> },
+    Administer { admin_request: Box<AdminRequest>, response: oneshot::Sender<Result<(), Error>> },
     Members(oneshot::Sender<Membership>),
-    Note(String),
+    Warn(String),
     Fail(String),
     SuggestAddress(NodeId, String),
     Snapshot(oneshot::Sender<Result<Index, Error>>),
@@ -26,13 +26,13 @@ pub(crate) enum Request<S: StateMachine> {
 }
 
 /// A request, and the receiver of its response.
-pub(crate) type WithAnswer<S, A> = (Request<S>, oneshot::Receiver<Written<A>>);
+pub(crate) type WithReceiver<S, A> = (Request<S>, oneshot::Receiver<WriteResult<A>>);
 
 impl<S: StateMachine> Request<S> {
     /// Returns a request to propose a command. The request holds `bytes` of the budget.
-    pub(crate) fn propose(command: Bytes, bytes: usize) -> WithAnswer<S, S::Response> {
-        let (answer, receiver) = oneshot::channel();
-        (Self::Propose { command, waiter: Waiter::Command(answer), bytes }, receiver)
+    pub(crate) fn propose(command: Bytes, bytes: usize) -> WithReceiver<S, S::Response> {
+        let (response, receiver) = oneshot::channel();
+        (Self::Propose { command, waiter: Waiter::Command(response), bytes }, receiver)
     }
 
     /// Returns a request to propose `count` commands atomically. `commands` are encoded as in an entry.
@@ -40,10 +40,15 @@ impl<S: StateMachine> Request<S> {
         count: u32,
         commands: Bytes,
         bytes: usize,
-    ) -> WithAnswer<S, Vec<S::Response>> {
-        let (answers, receiver) = oneshot::channel();
+    ) -> WithReceiver<S, Vec<S::Response>> {
+        let (responses, receiver) = oneshot::channel();
         (
-            Self::ProposeBatch { count, commands, waiter: Waiter::of_batch(answers, count as usize), bytes },
+            Self::ProposeBatch {
+                count,
+                commands,
+                waiter: Waiter::of_batch(responses, count as usize),
+                bytes,
+            },
             receiver,
         )
     }
@@ -54,10 +59,10 @@ impl<S: StateMachine> Request<S> {
         command: Bytes,
         bytes: usize,
         keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
-    ) -> WithAnswer<S, T> {
-        let (answer, receiver) = SessionWaiter::new(keep);
+    ) -> WithReceiver<S, T> {
+        let (response, receiver) = SessionWaiter::new(keep);
         (
-            Self::ProposeInSession { op: Box::new(op), command, waiter: Waiter::Session(answer), bytes },
+            Self::ProposeInSession { op: Box::new(op), command, waiter: Waiter::Session(response), bytes },
             receiver,
         )
     }
@@ -80,10 +85,10 @@ impl<S: StateMachine> Request<S> {
             | Self::ProposeBatch { waiter, .. }
             | Self::ProposeInSession { waiter, .. } => waiter.fail(error),
             Self::Read { read, .. } => read(Err(error)),
-            Self::Administer { answer, .. } => drop(answer.send(Err(error))),
-            Self::Snapshot(answer) => drop(answer.send(Err(error))),
+            Self::Administer { response, .. } => drop(response.send(Err(error))),
+            Self::Snapshot(response) => drop(response.send(Err(error))),
             // The caller sees that its channel is closed.
-            Self::Members(_) | Self::Note(_) | Self::Fail(_) | Self::SuggestAddress(..) | Self::Stop(_) => {}
+            Self::Members(_) | Self::Warn(_) | Self::Fail(_) | Self::SuggestAddress(..) | Self::Stop(_) => {}
         }
     }
 }

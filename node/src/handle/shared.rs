@@ -16,7 +16,7 @@ use replica::SharedOrigin;
 use replica::{RUNTIME_GONE, Status};
 
 /// The request channel, the budget, the status and the constant properties of a node.
-pub(crate) struct Shared<S: StateMachine> {
+pub(crate) struct NodeShared<S: StateMachine> {
     pub(crate) cluster: ClusterName,
     pub(crate) origin: SharedOrigin,
     pub(crate) node: NodeId,
@@ -41,14 +41,14 @@ pub(crate) struct RequestSender<S: StateMachine> {
 /// Bytes of the budget that each request takes in addition to its payload.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
-impl<S: StateMachine> Shared<S> {
+impl<S: StateMachine> NodeShared<S> {
     pub(crate) fn new(
         identity: &Identity,
         group: GroupId,
         origin: SharedOrigin,
         sender: RequestSender<S>,
         status: SharedStatus,
-        options: &NodeConfig,
+        config: &NodeConfig,
         snapshots: Weak<dyn SnapshotStorage>,
     ) -> Self {
         Self {
@@ -60,21 +60,21 @@ impl<S: StateMachine> Shared<S> {
             snapshots,
             requests: sender.requests,
             budget: sender.budget,
-            request_bytes_max: options.request_bytes_max,
-            command_bytes_max: options.command_bytes_max,
-            batch_bytes_max: options.batch_bytes_max(),
+            request_bytes_max: config.request_bytes_max,
+            command_bytes_max: config.command_bytes_max,
+            batch_bytes_max: config.batch_bytes_max(),
             status,
         }
     }
 
     /// Returns whether the members have agreed on at least version `machine` of the state machine.
     #[inline]
-    pub(crate) fn is_in_force(&self, machine: u32) -> bool {
+    pub(crate) fn is_agreed(&self, machine: u32) -> bool {
         machine == 0 || machine <= self.status.upgrade(|upgrade| upgrade.agreed.machine)
     }
 
     /// Waits until the members have agreed on version `machine` of the state machine. Fails if no agreement is expected soon.
-    pub(crate) async fn comes_in_force(&self, machine: u32) -> Result<(), Error> {
+    pub(crate) async fn wait_until_agreed(&self, machine: u32) -> Result<(), Error> {
         let (mut status, mut allowed) = (self.status.watch(), None);
         let is_decided = |status: &Status| {
             allowed = self.status.upgrade(|upgrade| upgrade.allows(machine));
@@ -91,7 +91,7 @@ impl<S: StateMachine> Shared<S> {
     }
 
     /// Sends a request that takes `bytes` of the budget. Fails with [`Error::Busy`] if capacity is lacking or another request waits.
-    pub(crate) fn hand_in(&self, bytes: usize, request: Request<S>) -> Result<(), Error> {
+    pub(crate) fn try_submit(&self, bytes: usize, request: Request<S>) -> Result<(), Error> {
         if self.budget.try_take(bytes) {
             self.send(request).inspect_err(|_| self.budget.release(bytes))
         } else if self.requests.is_closed() {
@@ -102,7 +102,7 @@ impl<S: StateMachine> Shared<S> {
     }
 
     /// Sends a request as soon as the budget has capacity. Returns a token if the request waits. Dropping the token cancels the request.
-    pub(crate) fn hand_in_or_wait(
+    pub(crate) fn submit_or_wait(
         &self,
         bytes: usize,
         request: Request<S>,
@@ -124,7 +124,7 @@ impl<S: StateMachine> Shared<S> {
         let (sender, receiver) = oneshot::channel();
         self.send(request(sender))?;
         match receiver.await {
-            Ok(answer) => Ok(answer),
+            Ok(response) => Ok(response),
             Err(_) => Err(self.ended().await),
         }
     }

@@ -13,9 +13,9 @@ use replica::panic_message;
 impl<S: StateMachine, D> Node<S, D> {
     /// Logs a warning for operators, and adds it to [`Status::notes`](crate::Status::notes). It is meant for tasks that run beside the
     /// node.
-    pub fn note(&self, note: String) {
+    pub fn warn(&self, warning: impl Into<String>) {
         // A stopped node needs no warning.
-        let _ = self.shared().send(Request::Note(note));
+        let _ = self.shared().send(Request::Warn(warning.into()));
     }
 
     /// Stops the node at once, because a task that it depends on has failed. All pending requests fail.

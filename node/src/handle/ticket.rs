@@ -5,44 +5,44 @@ use std::fmt;
 use consensus_api::{Error, Index};
 use tokio::sync::oneshot;
 
-use crate::handle::permit::Share;
+use crate::handle::permit::Permit;
 use replica::caught;
 use replica::{Reply, SessionAnswer};
 
 const KEEP_PANICKED: &str = "the caller panicked over the answer";
 
 /// The result of a write: its log index and its response.
-pub(crate) type Written<A> = Result<(Index, A), Error>;
+pub(crate) type WriteResult<A> = Result<(Index, A), Error>;
 
 /// The response channel of one or more commands, and the permit that they hold until their entry is applied.
 #[derive(Debug)]
 pub(crate) struct ProposalTicket<A> {
     pub(crate) waiter: Waiter<A>,
-    pub(crate) share: Share,
+    pub(crate) permit: Permit,
 }
 
 /// The response channel of a proposal.
 #[derive(Debug)]
 pub(crate) enum Waiter<A> {
     /// Receives the state machine's response to a single command.
-    Command(oneshot::Sender<Written<A>>),
+    Command(oneshot::Sender<WriteResult<A>>),
     /// Receives the responses to an atomic batch, all at once.
-    Batch(Box<BatchAnswers<A>>),
+    Batch(Box<BatchResponses<A>>),
     /// Receives the response to a session request.
     Session(SessionWaiter),
 }
 
 /// Passes a session response through the client's `keep` function, and sends the result.
-pub(crate) struct SessionWaiter(Box<dyn Send + FnOnce(Written<SessionAnswer>)>);
+pub(crate) struct SessionWaiter(Box<dyn Send + FnOnce(WriteResult<SessionAnswer>)>);
 
 impl SessionWaiter {
     pub(crate) fn new<T: Send + 'static>(
         keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
-    ) -> (Self, oneshot::Receiver<Written<T>>) {
+    ) -> (Self, oneshot::Receiver<WriteResult<T>>) {
         let (sender, receiver) = oneshot::channel();
-        let send = move |written: Written<SessionAnswer>| {
-            let kept = written.and_then(|(index, answer)| {
-                caught(|| (index, keep(answer))).or(Err(Error::OutcomeUnknown { reason: KEEP_PANICKED }))
+        let send = move |written: WriteResult<SessionAnswer>| {
+            let kept = written.and_then(|(index, response)| {
+                caught(|| (index, keep(response))).or(Err(Error::OutcomeUnknown { reason: KEEP_PANICKED }))
             });
             // If the client has stopped waiting, the result is dropped here, which may panic too.
             let _ = caught(|| drop(sender.send(kept)));
@@ -50,7 +50,7 @@ impl SessionWaiter {
         (Self(Box::new(send)), receiver)
     }
 
-    fn send(self, written: Written<SessionAnswer>) {
+    fn send(self, written: WriteResult<SessionAnswer>) {
         (self.0)(written);
     }
 }
@@ -64,22 +64,22 @@ impl fmt::Debug for SessionWaiter {
 impl<A> ProposalTicket<A> {
     /// Delivers a response. The write has taken effect even if the client has stopped waiting. Returns the ticket if it expects more
     /// responses.
-    pub(crate) fn answer(self, index: Index, reply: Reply<A>) -> Option<Self> {
-        let Self { waiter, share } = self;
+    pub(crate) fn respond(self, index: Index, reply: Reply<A>) -> Option<Self> {
+        let Self { waiter, permit } = self;
         // The waiter and the entry kind are chosen together, so the reply always has the matching kind.
         match (waiter, reply) {
-            (Waiter::Command(waiter), Reply::Answer(answer)) => {
-                drop(waiter.send(Ok((index, answer))));
+            (Waiter::Command(waiter), Reply::Answer(response)) => {
+                drop(waiter.send(Ok((index, response))));
             }
-            (Waiter::Batch(mut gathering), Reply::Answer(answer)) => {
-                gathering.answers.push(answer);
-                if gathering.answers.len() < gathering.count {
-                    return Some(Self { waiter: Waiter::Batch(gathering), share });
+            (Waiter::Batch(mut batch), Reply::Answer(response)) => {
+                batch.responses.push(response);
+                if batch.responses.len() < batch.count {
+                    return Some(Self { waiter: Waiter::Batch(batch), permit });
                 }
-                drop(gathering.waiter.send(Ok((index, gathering.answers))));
+                drop(batch.waiter.send(Ok((index, batch.responses))));
             }
-            (Waiter::Session(waiter), Reply::Session(answer)) => {
-                waiter.send(answer.map(|answer| (index, answer)));
+            (Waiter::Session(waiter), Reply::Session(response)) => {
+                waiter.send(response.map(|response| (index, response)));
             }
             (waiter, _) => debug_assert!(false, "{} got another's reply", waiter.kind()),
         }
@@ -89,29 +89,29 @@ impl<A> ProposalTicket<A> {
     /// Fails the proposal with `error`.
     pub(crate) fn fail(self, error: Error) {
         // Release the budget first, because the client may send its next request at once.
-        drop(self.share);
+        drop(self.permit);
         self.waiter.fail(error);
     }
 }
 
 /// Collects the responses of an atomic batch.
 #[derive(Debug)]
-pub(crate) struct BatchAnswers<A> {
-    waiter: oneshot::Sender<Written<Vec<A>>>,
-    answers: Vec<A>,
+pub(crate) struct BatchResponses<A> {
+    waiter: oneshot::Sender<WriteResult<Vec<A>>>,
+    responses: Vec<A>,
     count: usize,
 }
 
 impl<A> Waiter<A> {
-    pub(crate) fn of_batch(waiter: oneshot::Sender<Written<Vec<A>>>, count: usize) -> Self {
-        Self::Batch(Box::new(BatchAnswers { waiter, answers: Vec::with_capacity(count), count }))
+    pub(crate) fn of_batch(waiter: oneshot::Sender<WriteResult<Vec<A>>>, count: usize) -> Self {
+        Self::Batch(Box::new(BatchResponses { waiter, responses: Vec::with_capacity(count), count }))
     }
 
     /// Sends `error` to the client.
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Command(waiter) => drop(waiter.send(Err(error))),
-            Self::Batch(gathering) => drop(gathering.waiter.send(Err(error))),
+            Self::Batch(batch) => drop(batch.waiter.send(Err(error))),
             Self::Session(waiter) => waiter.send(Err(error)),
         }
     }
@@ -131,13 +131,13 @@ pub(crate) type ReadFn<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
 /// A pending read, with its budget permit.
 pub(crate) struct ReadTicket<S> {
     pub(crate) read: ReadFn<S>,
-    pub(crate) share: Share,
+    pub(crate) permit: Permit,
 }
 
 impl<S> ReadTicket<S> {
     /// Runs the read on `state`, or passes the error to it.
     pub(crate) fn finish(self, state: Result<&S, Error>) {
-        drop(self.share);
+        drop(self.permit);
         (self.read)(state);
     }
 }

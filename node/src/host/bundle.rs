@@ -5,7 +5,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Frame, Generation, GroupId, Index, MessageError};
 
-use crate::host::link::{Listing, Pulse, Signal};
+use crate::host::link::{HostHeartbeat, QuiescenceRecord, Signal};
 
 /// The first byte of a bundle. No peer message begins with this byte.
 pub(crate) const KIND: u8 = 19;
@@ -16,12 +16,12 @@ pub(crate) const HEARTBEAT_BYTES_MAX: usize = 255;
 
 const FRAME: u8 = 1;
 const LAST_FRAME: u8 = 2;
-const PULSE: u8 = 3;
-const REST: u8 = 4;
+const HOST_HEARTBEAT: u8 = 3;
+const QUIESCE: u8 = 4;
 const AWAKE: u8 = 5;
 const WAKE: u8 = 6;
-const ROLL_BEGINS: u8 = 7;
-const ROLL_ENDS: u8 = 8;
+const RESYNC_BEGIN: u8 = 7;
+const RESYNC_END: u8 = 8;
 
 /// One item of a bundle.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,13 +59,13 @@ fn put_group(kind: u8, group: GroupId, out: &mut BytesMut) {
 
 pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
     match signal {
-        Signal::Pulse(Pulse { number, echo, digest, wants_roll }) => {
-            out.put_u8(PULSE);
+        Signal::HostHeartbeat(HostHeartbeat { number, echo, digest, wants_resync }) => {
+            out.put_u8(HOST_HEARTBEAT);
             [number, echo, digest].into_iter().for_each(|field| out.put_u64_le(*field));
-            out.put_u8(u8::from(*wants_roll));
+            out.put_u8(u8::from(*wants_resync));
         }
-        Signal::Rest(group, Listing { generation, commit, program, heartbeat }) => {
-            put_group(REST, *group, out);
+        Signal::Quiesce(group, QuiescenceRecord { generation, commit, program, heartbeat }) => {
+            put_group(QUIESCE, *group, out);
             generation.encode(out);
             out.put_u64_le(commit.0);
             out.put_u32_le(*program);
@@ -74,8 +74,8 @@ pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
         }
         Signal::Awake(group) => put_group(AWAKE, *group, out),
         Signal::Wake(group) => put_group(WAKE, *group, out),
-        Signal::RollBegins => out.put_u8(ROLL_BEGINS),
-        Signal::RollEnds => out.put_u8(ROLL_ENDS),
+        Signal::ResyncBegin => out.put_u8(RESYNC_BEGIN),
+        Signal::ResyncEnd => out.put_u8(RESYNC_END),
     }
 }
 
@@ -103,22 +103,27 @@ impl Items {
                 };
                 return Ok(Item::Frame(group, Frame { head, body }));
             }
-            PULSE => {
+            HOST_HEARTBEAT => {
                 let (number, echo, digest) =
                     (from.try_get_u64_le()?, from.try_get_u64_le()?, from.try_get_u64_le()?);
-                Signal::Pulse(Pulse { number, echo, digest, wants_roll: from.try_get_u8()? != 0 })
+                Signal::HostHeartbeat(HostHeartbeat {
+                    number,
+                    echo,
+                    digest,
+                    wants_resync: from.try_get_u8()? != 0,
+                })
             }
-            REST => {
+            QUIESCE => {
                 let (group, generation) = (GroupId(from.try_get_u32_le()?), Generation::decode(from)?);
                 let (commit, program, len) =
                     (Index(from.try_get_u64_le()?), from.try_get_u32_le()?, from.try_get_u8()?);
                 let heartbeat = Bytes::copy_from_slice(&take_bytes(from, len.into())?);
-                Signal::Rest(group, Listing { generation, commit, program, heartbeat })
+                Signal::Quiesce(group, QuiescenceRecord { generation, commit, program, heartbeat })
             }
             AWAKE => Signal::Awake(GroupId(from.try_get_u32_le()?)),
             WAKE => Signal::Wake(GroupId(from.try_get_u32_le()?)),
-            ROLL_BEGINS => Signal::RollBegins,
-            ROLL_ENDS => Signal::RollEnds,
+            RESYNC_BEGIN => Signal::ResyncBegin,
+            RESYNC_END => Signal::ResyncEnd,
             _ => return Err(MessageError("an item of its bundle is of an unknown kind")),
         };
         Ok(Item::Signal(signal))
@@ -152,27 +157,24 @@ mod tests {
     fn item() -> impl Strategy<Value = Item> {
         let (bytes, group) =
             (|| vec(any::<u8>(), 0..40).prop_map(Bytes::from), || any::<u32>().prop_map(GroupId));
-        let listing = (any::<[u64; 3]>(), any::<u32>(), bytes()).prop_map(
-            |([round, node, commit], program, heartbeat)| Listing {
+        let record = (any::<[u64; 3]>(), any::<u32>(), bytes()).prop_map(
+            |([round, node, commit], program, heartbeat)| QuiescenceRecord {
                 generation: Generation::new(round, NodeId(node)),
                 commit: Index(commit),
                 program,
                 heartbeat,
             },
         );
-        let pulse = any::<([u64; 3], bool)>().prop_map(|([number, echo, digest], wants_roll)| Pulse {
-            number,
-            echo,
-            digest,
-            wants_roll,
+        let heartbeat = any::<([u64; 3], bool)>().prop_map(|([number, echo, digest], wants_resync)| {
+            HostHeartbeat { number, echo, digest, wants_resync }
         });
         let signal = prop_oneof![
-            pulse.prop_map(Signal::Pulse),
-            (group(), listing).prop_map(|(group, listing)| Signal::Rest(group, listing)),
+            heartbeat.prop_map(Signal::HostHeartbeat),
+            (group(), record).prop_map(|(group, record)| Signal::Quiesce(group, record)),
             group().prop_map(Signal::Awake),
             group().prop_map(Signal::Wake),
-            Just(Signal::RollBegins),
-            Just(Signal::RollEnds),
+            Just(Signal::ResyncBegin),
+            Just(Signal::ResyncEnd),
         ];
         let frame = (group(), bytes(), bytes())
             .prop_map(|(group, head, body)| Item::Frame(group, Frame { head, body }));
@@ -216,16 +218,21 @@ mod tests {
     #[test]
     fn the_bytes_are_those_of_the_specification() {
         let frame = Frame { head: "h".into(), body: "bb".into() };
-        let listing = Listing {
+        let record = QuiescenceRecord {
             generation: Generation::new(2, NodeId(3)),
             commit: Index(4),
             program: 5,
             heartbeat: "x".into(),
         };
-        let pulse = Signal::Pulse(Pulse { number: 1, echo: 2, digest: 3, wants_roll: true });
-        let signals =
-            [pulse, Signal::Rest(GroupId(7), listing), Signal::Awake(GroupId(7)), Signal::Wake(GroupId(7))];
-        let signals = signals.into_iter().chain([Signal::RollBegins, Signal::RollEnds]).map(Item::Signal);
+        let heartbeat =
+            Signal::HostHeartbeat(HostHeartbeat { number: 1, echo: 2, digest: 3, wants_resync: true });
+        let signals = [
+            heartbeat,
+            Signal::Quiesce(GroupId(7), record),
+            Signal::Awake(GroupId(7)),
+            Signal::Wake(GroupId(7)),
+        ];
+        let signals = signals.into_iter().chain([Signal::ResyncBegin, Signal::ResyncEnd]).map(Item::Signal);
         let items: Vec<_> = [Item::Frame(GroupId(7), frame.clone())].into_iter().chain(signals).collect();
         let number = |number: u64| number.to_le_bytes();
         let expected: [&[u8]; 11] = [

@@ -8,7 +8,7 @@ use consensus_api::{
 };
 
 use crate::host::Host;
-use crate::host::group_transport::Claim;
+use crate::host::group_transport::GroupRegistration;
 use crate::host::mailbox::Mailbox;
 
 impl<D, E> Host<D, E> {
@@ -19,17 +19,17 @@ impl<D, E> Host<D, E> {
     /// [`StartError::Group`] if the number is 0 or is in use on this host, or if the host has stopped.
     pub fn channel(&self, number: impl Into<GroupId>) -> Result<HostChannel, StartError> {
         let group = number.into();
-        let claim = match group {
+        let registration = match group {
             GroupId::ZERO => Err("cannot be a channel; choose another number".to_owned()),
-            _ => Claim::new(&self.shared.state.exchange, group, Mailbox::default()),
+            _ => GroupRegistration::new(&self.inner.state.shared, group, Mailbox::default()),
         };
-        claim.map(HostChannel).map_err(|problem| StartError::Group { group, problem })
+        registration.map(HostChannel).map_err(|problem| StartError::Group { group, problem })
     }
 }
 
 /// A transport between hosts that belongs to no group. See [`Host::channel`]. It needs no [`attach`](Transport::attach), and may lose
 /// frames like any transport. It keeps the host running, unless the host is shut down.
-pub struct HostChannel(Claim);
+pub struct HostChannel(GroupRegistration);
 
 impl Transport for HostChannel {
     fn attach(&mut self, _: &Identity) -> Result<(), TransportError> {
@@ -37,11 +37,11 @@ impl Transport for HostChannel {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let post = &mut self.0.0;
-        if to == post.exchange.settings.node {
+        let transport = &mut self.0.0;
+        if to == transport.shared.settings.node {
             return Err(SendError::UnknownPeer);
         }
-        post.send(to, lane, frame)
+        transport.send(to, lane, frame)
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {

@@ -30,3 +30,17 @@ options! {
     }
     ignored { paces: bool = true, }
 }
+
+impl HostConfig {
+    /// Sets [`rests`](Self#structfield.rests): whether idle groups quiesce.
+    #[must_use]
+    pub fn quiesce(self, is_enabled: bool) -> Self {
+        self.rests(is_enabled)
+    }
+
+    /// Sets [`rest_after_heartbeats`](Self#structfield.rest_after_heartbeats): the idle time after which a group quiesces.
+    #[must_use]
+    pub fn quiesce_after_heartbeats(self, heartbeats: u32) -> Self {
+        self.rest_after_heartbeats(heartbeats)
+    }
+}

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::{ClusterName, Membership, Payload, PayloadSchema};
 
-use crate::host::group_transport::Claim;
+use crate::host::group_transport::GroupRegistration;
 use crate::lock::lock;
 use replica::NodeConfig;
 
@@ -13,31 +13,31 @@ use replica::NodeConfig;
 const SHARED_MAX: usize = 64;
 
 /// The resources that a host passes to the builder of a group's node.
-pub(crate) struct Hosting {
-    pub(crate) claim: Claim,
+pub(crate) struct GroupSetup {
+    pub(crate) registration: GroupRegistration,
     pub(crate) interned: Arc<Interned>,
     /// The seed of all randomness, in a simulation.
     pub(crate) simulation_seed: Option<u64>,
 }
 
-impl Hosting {
+impl GroupSetup {
     /// See [`RecoveredGroups::is_substitute`](consensus_api::RecoveredGroups::is_substitute).
     pub(crate) fn is_substitute(&self) -> bool {
-        self.claim.0.exchange.settings.is_substitute
+        self.registration.0.shared.settings.is_substitute
     }
 }
 
 /// Values that are equal for most groups, stored once.
 #[derive(Default)]
 pub(crate) struct Interned {
-    options: Mutex<Vec<Arc<NodeConfig>>>,
+    config: Mutex<Vec<Arc<NodeConfig>>>,
     clusters: Mutex<Vec<(ClusterName, Membership)>>,
-    forms: Mutex<Vec<(TypeId, Arc<PayloadSchema>)>>,
+    schemas: Mutex<Vec<(TypeId, Arc<PayloadSchema>)>>,
 }
 
 impl Interned {
-    pub(crate) fn options(&self, options: &NodeConfig) -> Arc<NodeConfig> {
-        intern(&self.options, Arc::new(options.clone()))
+    pub(crate) fn config(&self, config: &NodeConfig) -> Arc<NodeConfig> {
+        intern(&self.config, Arc::new(config.clone()))
     }
 
     /// Interns a cluster name with its initial members.
@@ -45,8 +45,8 @@ impl Interned {
         intern(&self.clusters, cluster)
     }
 
-    pub(crate) fn form<C: Payload + 'static>(&self) -> Arc<PayloadSchema> {
-        let (mut known, id) = (lock(&self.forms), TypeId::of::<C>());
+    pub(crate) fn schema<C: Payload + 'static>(&self) -> Arc<PayloadSchema> {
+        let (mut known, id) = (lock(&self.schemas), TypeId::of::<C>());
         let found = known.iter().find(|(known, _)| *known == id).map(|(_, form)| form.clone());
         found.unwrap_or_else(|| {
             let new = Arc::new(C::form());

@@ -4,52 +4,51 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use crate::host::shared::Exchange;
+use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
 use crate::lock::lock;
-use replica::Notes;
+use replica::Warnings;
 use replica::{RUNTIME_GONE, SHUT_DOWN};
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {
-    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) shared: Arc<HostShared>,
     /// The host's storage. `None` once it is closed.
     pub(crate) storage: Mutex<Option<AnyStorage>>,
-    notes: Mutex<Notes>,
+    warnings: Mutex<Warnings>,
     /// Whether all handles are dropped.
     pub(crate) is_abandoned: AtomicBool,
 }
 
 impl HostState {
-    pub(crate) fn new(exchange: Arc<Exchange>, storage: AnyStorage) -> Self {
+    pub(crate) fn new(shared: Arc<HostShared>, storage: AnyStorage) -> Self {
         Self {
-            exchange,
+            shared,
             storage: Mutex::new(Some(storage)),
-            notes: Mutex::default(),
+            warnings: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
         }
     }
 
-    pub(crate) fn note(&self, note: &str) {
-        let mut notes = lock(&self.notes);
-        notes.now = self.exchange.clock.now();
-        notes.note(self.exchange.settings.node, note);
+    pub(crate) fn warn(&self, warning: &str) {
+        let mut warnings = lock(&self.warnings);
+        warnings.now = self.shared.clock.now();
+        warnings.warn(self.shared.settings.node, warning);
     }
 
-    pub(crate) fn notes(&self) -> Vec<String> {
-        lock(&self.notes).texts().to_vec()
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        lock(&self.warnings).texts().to_vec()
     }
 
     /// Returns `Ready` once the host can end. Registers the task's waker for outgoing frames, and for events that may end the host.
     pub(crate) fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
-        let exchange = &self.exchange;
-        lock(&exchange.peers).waker.get_or_insert_with(|| cx.waker().clone());
-        let is_stopped = exchange.stopped.get().is_some();
+        let shared = &self.shared;
+        lock(&shared.peers).waker.get_or_insert_with(|| cx.waker().clone());
+        let is_stopped = shared.stopped.get().is_some();
         if !is_stopped && !self.is_abandoned.load(Ordering::Acquire) {
             return Poll::Pending; // the common case
         }
-        let is_used =
-            lock(&exchange.mailboxes).values().any(|mailbox| !is_stopped || mailbox.is_of_a_replica());
+        let is_used = lock(&shared.mailboxes).values().any(|mailbox| !is_stopped || mailbox.is_replica());
         if is_used {
             return Poll::Pending;
         }
@@ -60,12 +59,12 @@ impl HostState {
     /// Marks the host as stopped. No group can start afterwards, and the host's task stops the running groups.
     pub(crate) fn stop(&self, cause: &str) {
         // Hold the lock, so that a group which starts concurrently is either rejected or stopped.
-        let mailboxes = lock(&self.exchange.mailboxes);
-        let is_first = self.exchange.stopped.set(cause.into()).is_ok();
+        let mailboxes = lock(&self.shared.mailboxes);
+        let is_first = self.shared.stopped.set(cause.into()).is_ok();
         drop(mailboxes);
         if is_first && cause != SHUT_DOWN && cause != RUNTIME_GONE {
             tracing::error!("the host stops: {cause}");
         }
-        self.exchange.wake_task();
+        self.shared.wake_task();
     }
 }

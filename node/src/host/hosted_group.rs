@@ -16,11 +16,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, Generation, GroupId, Membership, Role, Time};
 
-use crate::host::group_transport::Claim;
-use crate::host::hosted_group::records::Listed;
-use crate::host::link::Trust;
+use crate::host::group_transport::GroupRegistration;
+use crate::host::hosted_group::records::LeaderPosition;
+use crate::host::link::LinkState;
 use crate::host::mailbox::Notices;
-use crate::host::shared::Exchange;
+use crate::host::shared::HostShared;
 use crate::lock::lock;
 use crate::worker::pool::Pools;
 use replica::Activity;
@@ -29,12 +29,12 @@ use replica::SHUT_DOWN;
 
 /// The quiescence state of a replica on a host.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(crate) struct Tenancy {
-    claim: Claim,
+pub(crate) struct HostedGroup {
+    registration: GroupRegistration,
     /// The last time at which this leader had work.
     active_at: Time,
     /// The position in the newest quiescence record from another host.
-    listed: Option<Listed>,
+    leader_position: Option<LeaderPosition>,
     /// The time at which to ask that host to wake the leader.
     wake_at: Time,
     /// Whether the replica has become quiescent, and the driver has not freed its buffers yet.
@@ -42,55 +42,60 @@ pub(crate) struct Tenancy {
     /// Number of awake replicas at the time when this replica's part of the budgets was computed.
     shared_by: u32,
     /// Whether this host has published a quiescence record for the group.
-    lists: bool,
+    has_published: bool,
     /// Whether the host's counters include this replica as a leader.
     leads: bool,
     /// Whether the host's counters include this replica as quiescent.
-    rests: bool,
+    is_quiescent: bool,
     /// Whether this replica is the group's preferred first candidate, and has not started its election yet.
-    hastens: bool,
+    is_first_candidate: bool,
 }
 
-impl Tenancy {
-    pub(crate) fn new<E: Engine, P, R>(claim: Claim, replica: &mut Replica<E, P, R>) -> Self {
-        let (exchange, group) = (&claim.0.exchange, claim.0.group);
-        let (me, members) = (exchange.settings.node, replica.engine().membership());
+impl HostedGroup {
+    pub(crate) fn new<E: Engine, P, R>(
+        registration: GroupRegistration,
+        replica: &mut Replica<E, P, R>,
+    ) -> Self {
+        let (shared, group) = (&registration.0.shared, registration.0.group);
+        let (me, members) = (shared.settings.node, replica.engine().membership());
         // The first candidate rotates with the group ID, so that each host leads about the same number of groups.
         let first = members.voters().get(group.0 as usize % members.voters().len().max(1));
-        let hastens = group != GroupId::ZERO && first == Some(&me);
+        let is_first_candidate = group != GroupId::ZERO && first == Some(&me);
         if group != GroupId::ZERO {
-            let mut peers = lock(&exchange.peers);
+            let mut peers = lock(&shared.peers);
             members.members().filter(|member| *member != me).for_each(|member| _ = peers.to(member));
             drop(peers);
-            replica.hasten_election(exchange.clock.now(), false);
-            if exchange.settings.rest_after.is_some() && E::CAPABILITIES.leader && !replica.is_bootstrapping()
+            replica.campaign_early(shared.clock.now(), false);
+            if shared.settings.quiesce_after.is_some()
+                && E::CAPABILITIES.leader
+                && !replica.is_bootstrapping()
             {
-                replica.set_activity(Activity::Listening);
+                replica.set_activity(Activity::Passive);
             }
         }
-        exchange.counts.running.fetch_add(1, Relaxed);
-        claim.0.mailbox.leave(Notices::CHECK);
-        let (active_at, wake_at) = (exchange.clock.now(), Time::MAX);
+        shared.counts.running.fetch_add(1, Relaxed);
+        registration.0.mailbox.notify(Notices::CHECK);
+        let (active_at, wake_at) = (shared.clock.now(), Time::MAX);
         Self {
-            claim,
+            registration,
             active_at,
-            listed: None,
+            leader_position: None,
             wake_at,
             has_quiesced: false,
             shared_by: 0,
-            lists: false,
+            has_published: false,
             leads: false,
-            rests: false,
-            hastens,
+            is_quiescent: false,
+            is_first_candidate,
         }
     }
 
-    fn exchange(&self) -> &Exchange {
-        &self.claim.0.exchange
+    fn shared(&self) -> &HostShared {
+        &self.registration.0.shared
     }
 
     pub(crate) fn pools(&self) -> &Arc<Pools> {
-        &self.exchange().pools
+        &self.shared().pools
     }
 
     /// Returns the time at which the group needs another round, apart from the replica's own deadline.
@@ -106,12 +111,12 @@ impl Tenancy {
         now: Time,
         has_frames: bool,
     ) -> bool {
-        let notices = self.claim.0.mailbox.take_notices();
+        let notices = self.registration.0.mailbox.take_notices();
         if notices.has(Notices::CHECK) {
-            self.look_for_listing(replica, now);
+            self.find_record(replica, now);
         }
-        if self.lists || self.listed.is_some() {
-            self.hear_pulses(replica);
+        if self.has_published || self.leader_position.is_some() {
+            self.report_host_heartbeats(replica);
         }
         let mut is_woken = notices.has(Notices::WAKE);
         is_woken &= !mutated("host/leader-not-woken");
@@ -119,12 +124,12 @@ impl Tenancy {
             self.active_at = now;
         }
         if notices.has(Notices::COMPACT) {
-            replica.compact();
+            replica.request_compaction();
         }
-        if has_frames && replica.activity() == Activity::Listening {
+        if has_frames && replica.activity() == Activity::Passive {
             replica.set_activity(Activity::Awake);
         }
-        let Exchange { settings, counts, stopped, .. } = &*self.claim.0.exchange;
+        let HostShared { settings, counts, stopped, .. } = &*self.registration.0.shared;
         let awake = counts.awake();
         if std::mem::replace(&mut self.shared_by, awake as u32) != awake as u32 {
             replica.limit_memory(settings.cache_bytes_max / awake, settings.apply_bytes_max / awake);
@@ -144,70 +149,73 @@ impl Tenancy {
         now: Time,
         is_stopping: bool,
     ) {
-        let standing = replica.standing();
-        if std::mem::replace(&mut self.leads, standing.role == Role::Leader) != self.leads {
-            count(&self.exchange().counts.leading, self.leads);
+        let engine_status = replica.standing();
+        if std::mem::replace(&mut self.leads, engine_status.role == Role::Leader) != self.leads {
+            count(&self.shared().counts.leading, self.leads);
         }
-        self.hastens &= standing.leader.is_none();
-        if self.hastens && !replica.is_bootstrapping() && self.reaches_all(replica.engine().membership()) {
-            self.hastens = false;
-            replica.hasten_election(now, true);
+        self.is_first_candidate &= engine_status.leader.is_none();
+        if self.is_first_candidate
+            && !replica.is_bootstrapping()
+            && self.are_all_confirmed(replica.engine().membership())
+        {
+            self.is_first_candidate = false;
+            replica.campaign_early(now, true);
         }
-        let Some(rest_after) = self.exchange().settings.rest_after else { return };
-        let rests = if self.leads {
+        let Some(quiesce_after) = self.shared().settings.quiesce_after else { return };
+        let quiesces = if self.leads {
             self.wake_at = Time::MAX;
-            if is_stopping || !replica.may_rest() {
+            if is_stopping || !replica.can_quiesce() {
                 self.active_at = now;
             }
-            now >= self.active_at + rest_after
-                && self.is_answered(replica.engine().membership())
-                && self.list(replica)
+            now >= self.active_at + quiesce_after
+                && self.has_quorum_echo(replica.engine().membership())
+                && self.publish(replica)
         } else {
             self.active_at = now;
-            self.is_as_listed(&standing, now) && !is_stopping && replica.may_rest()
+            self.matches_record(&engine_status, now) && !is_stopping && replica.can_quiesce()
         };
-        if self.lists && !(rests && self.leads) {
-            self.unlist();
+        if self.has_published && !(quiesces && self.leads) {
+            self.withdraw();
         }
-        let has_to_speak = || {
+        let has_to_send = || {
             !replica.is_quiet()
                 || self.leads
-                || standing.role == Role::Candidate
-                || standing.leader.is_some() && replica.has_applied_all() && replica.seeks_agreement()
+                || engine_status.role == Role::Candidate
+                || engine_status.leader.is_some() && replica.has_applied_all() && replica.is_version_pending()
         };
         replica.set_activity(match replica.activity() {
-            _ if rests => Activity::Resting,
-            Activity::Listening if !has_to_speak() => Activity::Listening,
+            _ if quiesces => Activity::Quiescent,
+            Activity::Passive if !has_to_send() => Activity::Passive,
             _ => Activity::Awake,
         });
-        self.set_resting(rests.then_some(standing.generation));
+        self.set_quiescent(quiesces.then_some(engine_status.generation));
     }
 
-    fn set_resting(&mut self, generation: Option<Generation>) {
-        if self.rests || generation.is_some() {
-            self.claim.0.mailbox.set_resting(generation);
+    fn set_quiescent(&mut self, generation: Option<Generation>) {
+        if self.is_quiescent || generation.is_some() {
+            self.registration.0.mailbox.set_quiescent(generation);
         }
-        if std::mem::replace(&mut self.rests, generation.is_some()) != self.rests {
-            count(&self.exchange().counts.resting, self.rests);
-            self.has_quiesced = self.rests;
+        if std::mem::replace(&mut self.is_quiescent, generation.is_some()) != self.is_quiescent {
+            count(&self.shared().counts.quiescent, self.is_quiescent);
+            self.has_quiesced = self.is_quiescent;
         }
     }
 
     /// Returns whether the records of all members' hosts are confirmed. If so, this host knows of any quiescent leader.
-    fn reaches_all(&self, members: &Membership) -> bool {
-        let Exchange { settings, peers, .. } = self.exchange();
+    fn are_all_confirmed(&self, members: &Membership) -> bool {
+        let HostShared { settings, peers, .. } = self.shared();
         let peers = lock(peers);
-        let vouches = |member| peers.link(member).is_some_and(|link| link.trust == Trust::Vouched);
-        settings.rest_after.is_none()
-            || members.members().all(|member| member == settings.node || vouches(member))
+        let is_confirmed = |member| peers.link(member).is_some_and(|link| link.state == LinkState::Confirmed);
+        settings.quiesce_after.is_none()
+            || members.members().all(|member| member == settings.node || is_confirmed(member))
     }
 
     /// Returns whether the hosts of a quorum echo host heartbeats.
-    fn is_answered(&self, members: &Membership) -> bool {
-        let Exchange { settings, peers, .. } = self.exchange();
+    fn has_quorum_echo(&self, members: &Membership) -> bool {
+        let HostShared { settings, peers, .. } = self.shared();
         let peers = lock(peers);
-        let answers = |member| peers.link(member).is_some_and(|link| link.answered_at.is_some());
-        members.quorum_holds(|member| member == settings.node || answers(member))
+        let echoes = |member| peers.link(member).is_some_and(|link| link.echoed_at.is_some());
+        members.quorum_holds(|member| member == settings.node || echoes(member))
     }
 
     /// Returns `true` once each time that the replica becomes quiescent.
@@ -217,23 +225,23 @@ impl Tenancy {
 
     /// Frees the unused capacity of the mailbox.
     pub(crate) fn shrink(&self) {
-        self.claim.0.mailbox.shrink();
+        self.registration.0.mailbox.shrink();
     }
 
     /// Withdraws the quiescence record and updates the host's counters, once the replica has stopped. Closing the node may take longer.
     pub(crate) fn end(&mut self) {
-        self.unlist();
-        self.set_resting(None);
+        self.withdraw();
+        self.set_quiescent(None);
         if std::mem::take(&mut self.leads) {
-            count(&self.exchange().counts.leading, false);
+            count(&self.shared().counts.leading, false);
         }
     }
 }
 
-impl Drop for Tenancy {
+impl Drop for HostedGroup {
     fn drop(&mut self) {
         self.end();
-        count(&self.exchange().counts.running, false);
+        count(&self.shared().counts.running, false);
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) const GROUPS_MAX: usize = 1 << 20;
 
 /// A leader's announcement that its group is quiescent at this generation and commit index.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Listing {
+pub(crate) struct QuiescenceRecord {
     pub(crate) generation: Generation,
     pub(crate) commit: Index,
     /// The digest of the leader's command schema and version.
@@ -32,7 +32,7 @@ pub(crate) struct Listing {
 
 /// The periodic message between 2 hosts that replaces the heartbeats of their quiescent groups.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Pulse {
+pub(crate) struct HostHeartbeat {
     /// The sequence number. It starts at a random value, so that an echo for an earlier incarnation is not mistaken for a current echo.
     pub(crate) number: u64,
     /// The sequence number of the last host heartbeat that the sender has received from the receiver.
@@ -40,91 +40,92 @@ pub(crate) struct Pulse {
     /// The digest of the sender's quiescence records.
     pub(crate) digest: u64,
     /// Whether the sender requests a full resync.
-    pub(crate) wants_roll: bool,
+    pub(crate) wants_resync: bool,
 }
 
 /// A message between hosts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Signal {
-    Pulse(Pulse),
+    HostHeartbeat(HostHeartbeat),
     /// Adds or replaces the quiescence record of a group.
-    Rest(GroupId, Listing),
+    Quiesce(GroupId, QuiescenceRecord),
     /// Removes the quiescence record of a group.
     Awake(GroupId),
     /// Asks the leader to resume heartbeats, because a member does not match the quiescence record.
     Wake(GroupId),
     /// Begins a full resync. All quiescence records follow.
-    RollBegins,
-    RollEnds,
+    ResyncBegin,
+    ResyncEnd,
 }
 
 /// An action that a [`Link`] requests after a signal or a timeout.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Consequence {
+pub(crate) enum LinkAction {
     Send(Signal),
     /// The replica of this group has to check whether it can be quiescent.
     Check(GroupId),
     /// The group's quiescence record was removed. Its leader was last confirmed at this time.
-    Unlisted(GroupId, Time),
+    RecordRemoved(GroupId, Time),
     /// The leader of this group has to resume heartbeats.
     Wake(GroupId),
     /// The peer's host heartbeats have begun to confirm its records.
-    Vouches,
+    Confirmed,
     /// The peer's host heartbeats have timed out.
-    Silent,
+    TimedOut,
 }
 
 /// The state of the host heartbeats from a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-pub(crate) enum Trust {
+pub(crate) enum LinkState {
     /// No host heartbeats arrive.
     #[default]
-    Silent,
+    TimedOut,
     /// Host heartbeats arrive, but their digests have not matched recently.
-    Doubted,
+    Unconfirmed,
     /// Host heartbeats arrive, and their digests match.
-    Vouched,
+    Confirmed,
 }
 
 /// One end of the link between 2 hosts.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Link {
     /// The records of the quiescent groups that this host leads, and of which the peer is a member.
-    led: List,
+    led: RecordSet,
     /// The copy of the peer's records.
-    followed: List,
+    followed: RecordSet,
     /// During a full resync: the groups in `followed` that the resync has not included yet, in descending order.
-    unnamed: Option<Vec<GroupId>>,
+    not_resynced: Option<Vec<GroupId>>,
     /// The sequence number of the last host heartbeat that was sent.
     sent: u64,
     /// The highest sequence number that the peer has echoed.
     echoed: u64,
     /// The sequence number of the first host heartbeat after the last full resync.
-    rolled: u64,
+    first_after_resync: u64,
     /// The sequence number of the last host heartbeat that was received.
     received: u64,
     /// Number of consecutive host heartbeats whose digest did not match. A single mismatch may come from a heartbeat that overtook a
     /// change.
     mismatches: u8,
-    heard_at: Time,
-    pub(crate) vouched_at: Time,
-    pub(crate) trust: Trust,
+    received_at: Time,
+    pub(crate) confirmed_at: Time,
+    pub(crate) state: LinkState,
     /// The time at which an echo last showed that host heartbeats pass in both directions. `None` once that has timed out.
-    pub(crate) answered_at: Option<Time>,
+    pub(crate) echoed_at: Option<Time>,
 }
 
+/// A set of quiescence records, with an incrementally updated digest.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
-struct List {
-    groups: BTreeMap<GroupId, Listing>,
+struct RecordSet {
+    groups: BTreeMap<GroupId, QuiescenceRecord>,
     digest: u64,
 }
 
-impl List {
+impl RecordSet {
     /// Adds or replaces a record. Returns whether the digest has changed.
-    fn insert(&mut self, group: GroupId, listing: Listing) -> bool {
-        let (before, hash) = (self.digest, hash(group, &listing));
+    fn insert(&mut self, group: GroupId, record: QuiescenceRecord) -> bool {
+        let (before, hash) = (self.digest, hash(group, &record));
         self.remove(group);
-        self.groups.insert(group, listing);
+        self.groups.insert(group, record);
         self.digest = self.digest.wrapping_add(hash);
         self.digest != before
     }
@@ -138,7 +139,7 @@ impl List {
 }
 
 /// Returns the contribution of a record to the digest.
-fn hash(group: GroupId, Listing { generation, commit, .. }: &Listing) -> u64 {
+fn hash(group: GroupId, QuiescenceRecord { generation, commit, .. }: &QuiescenceRecord) -> u64 {
     [group.0.into(), generation.round, generation.node.0, commit.0]
         .into_iter()
         .fold(0, |hash, field| Prng(hash ^ field).roll())
@@ -147,7 +148,7 @@ fn hash(group: GroupId, Listing { generation, commit, .. }: &Listing) -> u64 {
 impl Link {
     pub(crate) fn new(random: u64) -> Self {
         let first = (random >> 1).max(1);
-        Self { sent: first, echoed: first, rolled: first, ..Self::default() }
+        Self { sent: first, echoed: first, first_after_resync: first, ..Self::default() }
     }
 
     /// Returns whether no group is quiescent between the 2 hosts.
@@ -156,123 +157,140 @@ impl Link {
     }
 
     /// Adds the record of a group that this host leads. Returns the signal for the peer.
-    pub(crate) fn list(&mut self, group: GroupId, listing: Listing) -> Signal {
-        self.led.insert(group, listing.clone());
-        Signal::Rest(group, listing)
+    pub(crate) fn publish(&mut self, group: GroupId, record: QuiescenceRecord) -> Signal {
+        self.led.insert(group, record.clone());
+        Signal::Quiesce(group, record)
     }
 
     /// Removes the record of a group that this host leads. Returns the signal for the peer, if the record existed.
-    pub(crate) fn unlist(&mut self, group: GroupId) -> Option<Signal> {
+    pub(crate) fn withdraw(&mut self, group: GroupId) -> Option<Signal> {
         self.led.remove(group).then_some(Signal::Awake(group))
     }
 
     /// Returns the peer's record for `group`, if any.
-    pub(crate) fn listing(&mut self, group: GroupId) -> Option<&mut Listing> {
+    pub(crate) fn record(&mut self, group: GroupId) -> Option<&mut QuiescenceRecord> {
         self.followed.groups.get_mut(&group)
     }
 
     /// Returns the next host heartbeat to send.
-    pub(crate) fn pulse(&mut self) -> Signal {
+    pub(crate) fn next_heartbeat(&mut self) -> Signal {
         self.sent += 1;
-        let mut wants_roll = self.mismatches > u8::from(self.trust == Trust::Vouched);
-        wants_roll &= !mutated("host/no-roll");
-        Signal::Pulse(Pulse { number: self.sent, echo: self.received, digest: self.led.digest, wants_roll })
+        let mut wants_resync = self.mismatches > u8::from(self.state == LinkState::Confirmed);
+        wants_resync &= !mutated("host/no-roll");
+        Signal::HostHeartbeat(HostHeartbeat {
+            number: self.sent,
+            echo: self.received,
+            digest: self.led.digest,
+            wants_resync,
+        })
     }
 
     /// Handles a signal from the peer, and appends the resulting actions to `out`.
-    pub(crate) fn hear(&mut self, now: Time, signal: Signal, out: &mut Vec<Consequence>) {
+    pub(crate) fn handle_signal(&mut self, now: Time, signal: Signal, out: &mut Vec<LinkAction>) {
         match signal {
-            Signal::Pulse(pulse) => self.hear_pulse(now, pulse, out),
-            Signal::Rest(group, listing) => {
+            Signal::HostHeartbeat(heartbeat) => self.handle_heartbeat(now, heartbeat, out),
+            Signal::Quiesce(group, record) => {
                 // A full resync is in ascending order. A record that interleaves with it may be dropped, which the next host heartbeat
                 // detects.
                 while let Some(passed) =
-                    self.unnamed.as_mut().and_then(|all| all.pop_if(|next| *next <= group))
+                    self.not_resynced.as_mut().and_then(|all| all.pop_if(|next| *next <= group))
                 {
                     if passed != group {
-                        self.drop_listing(passed, out);
+                        self.remove_record(passed, out);
                     }
                 }
-                if self.followed.groups.len() < GROUPS_MAX && self.followed.insert(group, listing) {
-                    out.push(Consequence::Check(group));
+                if self.followed.groups.len() < GROUPS_MAX && self.followed.insert(group, record) {
+                    out.push(LinkAction::Check(group));
                 }
             }
-            Signal::Awake(group) => self.drop_listing(group, out),
-            Signal::Wake(group) if self.led.groups.contains_key(&group) => out.push(Consequence::Wake(group)),
+            Signal::Awake(group) => self.remove_record(group, out),
+            Signal::Wake(group) if self.led.groups.contains_key(&group) => out.push(LinkAction::Wake(group)),
             Signal::Wake(_) => {}
-            Signal::RollBegins => self.unnamed = Some(self.followed.groups.keys().rev().copied().collect()),
-            Signal::RollEnds => {
-                self.unnamed.take().into_iter().flatten().for_each(|group| self.drop_listing(group, out));
+            Signal::ResyncBegin => {
+                self.not_resynced = Some(self.followed.groups.keys().rev().copied().collect());
+            }
+            Signal::ResyncEnd => {
+                self.not_resynced
+                    .take()
+                    .into_iter()
+                    .flatten()
+                    .for_each(|group| self.remove_record(group, out));
             }
         }
     }
 
-    fn drop_listing(&mut self, group: GroupId, out: &mut Vec<Consequence>) {
+    fn remove_record(&mut self, group: GroupId, out: &mut Vec<LinkAction>) {
         if self.followed.remove(group) {
-            out.push(Consequence::Unlisted(group, self.vouched_at));
+            out.push(LinkAction::RecordRemoved(group, self.confirmed_at));
         }
     }
 
-    fn hear_pulse(&mut self, now: Time, pulse: Pulse, out: &mut Vec<Consequence>) {
+    fn handle_heartbeat(&mut self, now: Time, heartbeat: HostHeartbeat, out: &mut Vec<LinkAction>) {
         // A full resync ends before the next host heartbeat, unless its end was lost.
-        (self.received, self.heard_at, self.unnamed) = (pulse.number, now, None);
-        let was_silent = self.trust == Trust::Silent;
-        let mut vouches = pulse.digest == self.followed.digest;
-        vouches |= mutated("host/any-pulse-vouches");
-        if vouches {
-            (self.mismatches, self.vouched_at) = (0, now);
-            self.set_trust(Trust::Vouched, out);
+        (self.received, self.received_at, self.not_resynced) = (heartbeat.number, now, None);
+        let had_timed_out = self.state == LinkState::TimedOut;
+        let mut is_confirmed = heartbeat.digest == self.followed.digest;
+        is_confirmed |= mutated("host/any-pulse-vouches");
+        if is_confirmed {
+            (self.mismatches, self.confirmed_at) = (0, now);
+            self.set_state(LinkState::Confirmed, out);
         } else {
             self.mismatches = self.mismatches.saturating_add(1).min(2);
-            if was_silent {
-                self.set_trust(Trust::Doubted, out);
+            if had_timed_out {
+                self.set_state(LinkState::Unconfirmed, out);
             }
         }
-        if self.echoed < pulse.echo && pulse.echo <= self.sent {
-            (self.echoed, self.answered_at) = (pulse.echo, Some(now));
+        if self.echoed < heartbeat.echo && heartbeat.echo <= self.sent {
+            (self.echoed, self.echoed_at) = (heartbeat.echo, Some(now));
         }
         // Ignore a request that was sent before the last full resync could arrive, because that resync serves it.
-        let rolls = pulse.wants_roll && (self.rolled..=self.sent).contains(&pulse.echo);
-        if rolls {
-            let list = self.led.groups.iter().map(|(group, listing)| Signal::Rest(*group, listing.clone()));
+        let resyncs =
+            heartbeat.wants_resync && (self.first_after_resync..=self.sent).contains(&heartbeat.echo);
+        if resyncs {
+            let records =
+                self.led.groups.iter().map(|(group, record)| Signal::Quiesce(*group, record.clone()));
             out.extend(
-                [Signal::RollBegins].into_iter().chain(list).chain([Signal::RollEnds]).map(Consequence::Send),
+                [Signal::ResyncBegin]
+                    .into_iter()
+                    .chain(records)
+                    .chain([Signal::ResyncEnd])
+                    .map(LinkAction::Send),
             );
-            self.rolled = self.sent + 1;
+            self.first_after_resync = self.sent + 1;
         }
         // Respond at once, so that a host which has just started does not wait for the next interval.
-        if rolls || was_silent {
-            out.push(Consequence::Send(self.pulse()));
+        if resyncs || had_timed_out {
+            out.push(LinkAction::Send(self.next_heartbeat()));
         }
     }
 
     /// Checks the link's timeouts. `timeout` is `election_timeout_min`.
-    pub(crate) fn pass(&mut self, now: Time, timeout: Duration, out: &mut Vec<Consequence>) {
-        let mut is_silent = now.since(self.heard_at) >= timeout;
-        is_silent &= !mutated("host/silence-unnoticed");
-        if is_silent {
-            self.set_trust(Trust::Silent, out);
+    pub(crate) fn check_timeouts(&mut self, now: Time, timeout: Duration, out: &mut Vec<LinkAction>) {
+        let mut has_timed_out = now.since(self.received_at) >= timeout;
+        has_timed_out &= !mutated("host/silence-unnoticed");
+        if has_timed_out {
+            self.set_state(LinkState::TimedOut, out);
         } else if self.mismatches > 0
-            && self.trust == Trust::Vouched
-            && now.since(self.vouched_at) >= timeout / 2
+            && self.state == LinkState::Confirmed
+            && now.since(self.confirmed_at) >= timeout / 2
         {
             // Half the timeout leaves time to wake the leaders before any election.
-            self.set_trust(Trust::Doubted, out);
+            self.set_state(LinkState::Unconfirmed, out);
         }
-        if self.answered_at.take_if(|at| now.since(*at) >= timeout).is_some() {
-            out.extend(self.led.groups.keys().copied().map(Consequence::Check));
+        if self.echoed_at.take_if(|at| now.since(*at) >= timeout).is_some() {
+            out.extend(self.led.groups.keys().copied().map(LinkAction::Check));
         }
     }
 
-    fn set_trust(&mut self, trust: Trust, out: &mut Vec<Consequence>) {
-        if std::mem::replace(&mut self.trust, trust) == trust {
+    fn set_state(&mut self, state: LinkState, out: &mut Vec<LinkAction>) {
+        if std::mem::replace(&mut self.state, state) == state {
             return;
         }
-        out.extend(self.followed.groups.keys().copied().map(Consequence::Check));
-        match trust {
-            Trust::Vouched => out.push(Consequence::Vouches),
-            Trust::Silent => out.push(Consequence::Silent),
-            Trust::Doubted => {}
+        out.extend(self.followed.groups.keys().copied().map(LinkAction::Check));
+        match state {
+            LinkState::Confirmed => out.push(LinkAction::Confirmed),
+            LinkState::TimedOut => out.push(LinkAction::TimedOut),
+            LinkState::Unconfirmed => {}
         }
     }
 }

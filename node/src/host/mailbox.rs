@@ -64,11 +64,11 @@ struct Mail {
     /// Whether the receiver has been woken since it last found the queue empty.
     is_woken: bool,
     /// The leader that has removed the group's quiescence record, and the time at which that leader was last confirmed.
-    unlisted: Option<(NodeId, Time)>,
+    removed_record: Option<(NodeId, Time)>,
     /// The generation in which the replica is quiescent.
-    resting: Option<Generation>,
+    quiescent: Option<Generation>,
     /// Whether the mailbox belongs to a replica, and not to a channel.
-    is_of_a_replica: bool,
+    is_replica: bool,
     /// Whether the group is in the wake queue of the host's task.
     is_queued: bool,
 }
@@ -83,10 +83,10 @@ impl Mailbox {
     /// flight. `all_bytes` counts the bytes in all mailboxes of the host.
     pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
         let (mut mail, bytes) = (lock(&self.mail), cost(&arrival));
-        let has_room = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
-        let is_needed = mail.resting.is_none()
+        let has_capacity = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
+        let is_needed = mail.quiescent.is_none()
             || !matches!(arrival, TransportEvent::Connected(_) | TransportEvent::Unreachable(_));
-        if !is_needed || !has_room && mail.bytes + bytes > BYTES_MIN {
+        if !is_needed || !has_capacity && mail.bytes + bytes > BYTES_MIN {
             return;
         }
         all_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -124,7 +124,7 @@ impl Mailbox {
     }
 
     /// Sets notices for the replica's next round, without waking the replica.
-    pub(crate) fn leave(&self, notices: Notices) {
+    pub(crate) fn notify(&self, notices: Notices) {
         self.notices.fetch_or(notices.0, Ordering::AcqRel);
     }
 
@@ -138,17 +138,17 @@ impl Mailbox {
     }
 
     /// Wakes a group that was queued for a wake-up.
-    pub(crate) fn wake_in_turn(&self) {
+    pub(crate) fn wake_queued(&self) {
         lock(&self.mail).is_queued = false;
         self.wake();
     }
 
-    pub(crate) fn is_of_a_replica(&self) -> bool {
-        lock(&self.mail).is_of_a_replica
+    pub(crate) fn is_replica(&self) -> bool {
+        lock(&self.mail).is_replica
     }
 
-    pub(crate) fn of_a_replica() -> Self {
-        Self { mail: Mutex::new(Mail { is_of_a_replica: true, ..Mail::default() }), ..Self::default() }
+    pub(crate) fn for_replica() -> Self {
+        Self { mail: Mutex::new(Mail { is_replica: true, ..Mail::default() }), ..Self::default() }
     }
 
     pub(crate) fn take_notices(&self) -> Notices {
@@ -158,21 +158,21 @@ impl Mailbox {
         }
     }
 
-    pub(crate) fn set_unlisted(&self, leader: NodeId, vouched_at: Time) {
-        lock(&self.mail).unlisted = Some((leader, vouched_at));
-        self.leave(Notices::CHECK);
+    pub(crate) fn set_removed_record(&self, leader: NodeId, confirmed_at: Time) {
+        lock(&self.mail).removed_record = Some((leader, confirmed_at));
+        self.notify(Notices::CHECK);
     }
 
-    pub(crate) fn take_unlisted(&self) -> Option<(NodeId, Time)> {
-        lock(&self.mail).unlisted.take()
+    pub(crate) fn take_removed_record(&self) -> Option<(NodeId, Time)> {
+        lock(&self.mail).removed_record.take()
     }
 
-    pub(crate) fn resting(&self) -> Option<Generation> {
-        lock(&self.mail).resting
+    pub(crate) fn quiescent(&self) -> Option<Generation> {
+        lock(&self.mail).quiescent
     }
 
-    pub(crate) fn set_resting(&self, generation: Option<Generation>) {
-        lock(&self.mail).resting = generation;
+    pub(crate) fn set_quiescent(&self, generation: Option<Generation>) {
+        lock(&self.mail).quiescent = generation;
     }
 }
 

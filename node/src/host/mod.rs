@@ -26,10 +26,10 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::host::group_setup::Interned;
-use crate::host::group_transport::Claim;
+use crate::host::group_transport::GroupRegistration;
 use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
-use crate::host::shared::Exchange;
+use crate::host::shared::HostShared;
 use crate::lock::lock;
 use replica::NodeConfig;
 use replica::{RUNTIME_GONE, SHUT_DOWN};
@@ -42,12 +42,12 @@ use replica::{RUNTIME_GONE, SHUT_DOWN};
 /// A clone is another handle to the same host. The host ends at [`shutdown`](Self::shutdown), or once all its handles are dropped and all
 /// its groups have stopped.
 pub struct Host<D = (), E = D> {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) inner: Arc<HostInner>,
     pub(crate) engines: PhantomData<fn() -> (D, E)>,
 }
 
 /// The state that all handles of a host share.
-pub(crate) struct Shared {
+pub(crate) struct HostInner {
     pub(crate) cluster: ClusterName,
     pub(crate) state: Arc<HostState>,
     pub(crate) group_config: NodeConfig,
@@ -59,10 +59,10 @@ pub(crate) struct Shared {
     pub(crate) ended: watch::Receiver<()>,
 }
 
-impl Drop for Shared {
+impl Drop for HostInner {
     fn drop(&mut self) {
         self.state.is_abandoned.store(true, Release);
-        self.state.exchange.wake_task();
+        self.state.shared.wake_task();
     }
 }
 
@@ -85,39 +85,39 @@ pub struct HostStatus {
 }
 
 impl<D, E> Host<D, E> {
-    fn exchange(&self) -> &Arc<Exchange> {
-        &self.shared.state.exchange
+    fn shared(&self) -> &Arc<HostShared> {
+        &self.inner.state.shared
     }
 
     /// Returns the node ID of this process, which is the same in all its groups.
     pub fn id(&self) -> NodeId {
-        self.exchange().settings.node
+        self.shared().settings.node
     }
 
     /// Returns the name of the cluster.
     pub fn cluster(&self) -> &ClusterName {
-        &self.shared.cluster
+        &self.inner.cluster
     }
 
     /// Returns the clock that all groups use.
     pub fn clock(&self) -> Arc<dyn Clock> {
-        self.exchange().clock.clone()
+        self.shared().clock.clone()
     }
 
     /// Returns the groups that have a log on this host, running or not, in ascending order. Start these groups after a restart.
     pub fn groups(&self) -> Vec<GroupId> {
-        lock(&self.shared.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
+        lock(&self.inner.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
     }
 
     /// Returns the host's status.
     pub fn status(&self) -> HostStatus {
-        let Exchange { counts, stopped, .. } = &**self.exchange();
+        let HostShared { counts, stopped, .. } = &**self.shared();
         HostStatus {
             groups: counts.running.load(Relaxed),
             leading: counts.leading.load(Relaxed),
-            resting: counts.resting.load(Relaxed),
-            connections: self.exchange().with_transport(|transport| transport.peers()).unwrap_or_default(),
-            notes: self.shared.state.notes(),
+            resting: counts.quiescent.load(Relaxed),
+            connections: self.shared().with_transport(|transport| transport.peers()).unwrap_or_default(),
+            notes: self.inner.state.warnings(),
             stopped: stopped.get().cloned(),
         }
     }
@@ -125,7 +125,7 @@ impl<D, E> Host<D, E> {
     /// Returns the generation in which the replica of `group` is quiescent, which also identifies the leader. Returns `None` if the replica
     /// is awake or does not run on this host.
     pub fn resting(&self, group: impl Into<GroupId>) -> Option<Generation> {
-        lock(&self.exchange().mailboxes).get(&group.into())?.resting()
+        lock(&self.shared().mailboxes).get(&group.into())?.quiescent()
     }
 
     /// Sets the address of a host that is new or has moved. If group 0 runs on this host, its membership sets the addresses of its members.
@@ -134,7 +134,7 @@ impl<D, E> Host<D, E> {
     /// [`Error::Refused`] if the address is invalid for the transport.
     pub fn set_address(&self, node: impl Into<NodeId>, address: &str) -> Result<(), Error> {
         let node = node.into();
-        let set = self.exchange().with_transport(|transport| {
+        let set = self.shared().with_transport(|transport| {
             transport.check_address(address).map(|address| transport.set_address(node, &address))
         });
         set.ok_or_else(|| self.stopped())?.map_err(|error| Error::Refused { reason: error.to_string() })
@@ -148,22 +148,22 @@ impl<D, E> Host<D, E> {
     /// [`Error::Refused`] for group 0, whose log is deleted only with the storage, and for the number of a channel. [`Error::Stopped`] if
     /// the host has stopped. [`Error::OutcomeUnknown`] if the storage fails meanwhile.
     pub async fn remove(&self, group: impl Into<GroupId>) -> Result<(), Error> {
-        let (group, exchange) = (group.into(), self.exchange());
+        let (group, shared) = (group.into(), self.shared());
         if group == GroupId::ZERO {
             return Err(Error::Refused {
                 reason: "the log of group 0 is removed only with the host's storage".to_owned(),
             });
         }
         // The registration prevents the group from being started meanwhile.
-        let claim = loop {
-            let mut departure = pin!(exchange.departures.notified());
+        let registration = loop {
+            let mut departure = pin!(shared.departures.notified());
             departure.as_mut().enable();
-            let running = lock(&exchange.mailboxes).get(&group).cloned();
-            match (Claim::new(exchange, group, Mailbox::default()), running) {
-                (Ok(claim), _) => break claim,
-                (Err(_), _) if exchange.stopped.get().is_some() => return Err(self.stopped()),
-                (Err(_), Some(mailbox)) if mailbox.is_of_a_replica() => {
-                    mailbox.leave(Notices::STOP);
+            let running = lock(&shared.mailboxes).get(&group).cloned();
+            match (GroupRegistration::new(shared, group, Mailbox::default()), running) {
+                (Ok(registration), _) => break registration,
+                (Err(_), _) if shared.stopped.get().is_some() => return Err(self.stopped()),
+                (Err(_), Some(mailbox)) if mailbox.is_replica() => {
+                    mailbox.notify(Notices::STOP);
                     mailbox.wake();
                     departure.await;
                 }
@@ -172,8 +172,8 @@ impl<D, E> Host<D, E> {
                 }
             }
         };
-        let removal = lock(&self.shared.state.storage).as_mut().map(|storage| storage.remove(group));
-        drop(claim);
+        let removal = lock(&self.inner.state.storage).as_mut().map(|storage| storage.remove(group));
+        drop(registration);
         let removed = removal.ok_or_else(|| self.stopped())?.await;
         removed.map_err(|_| Error::OutcomeUnknown {
             reason: "the host's storage has failed or is closed, as its status says",
@@ -183,7 +183,7 @@ impl<D, E> Host<D, E> {
     /// Shuts down all groups like [`Node::shutdown`](crate::Node::shutdown), and closes the transport and the storage. Afterwards the data
     /// directory can be opened again.
     pub async fn shutdown(&self) {
-        self.shared.state.stop(SHUT_DOWN);
+        self.inner.state.stop(SHUT_DOWN);
         self.ended().await;
     }
 
@@ -200,20 +200,18 @@ impl<D, E> Host<D, E> {
     }
 
     async fn ended(&self) {
-        let mut ended = self.shared.ended.clone();
+        let mut ended = self.inner.ended.clone();
         while ended.changed().await.is_ok() {}
     }
 
     fn stopped(&self) -> Error {
-        Error::Stopped {
-            cause: self.exchange().stopped.get().cloned().unwrap_or_else(|| RUNTIME_GONE.into()),
-        }
+        Error::Stopped { cause: self.shared().stopped.get().cloned().unwrap_or_else(|| RUNTIME_GONE.into()) }
     }
 }
 
 impl<D, E> Clone for Host<D, E> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), engines: PhantomData }
+        Self { inner: self.inner.clone(), engines: PhantomData }
     }
 }
 

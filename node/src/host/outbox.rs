@@ -37,7 +37,7 @@ struct Bundles {
 
 impl Bundles {
     /// Returns the open bundle. Starts a new bundle first if `bytes` more would exceed `bytes_max`.
-    fn with_room(&mut self, bytes: usize, bytes_max: usize) -> &mut BytesMut {
+    fn with_capacity(&mut self, bytes: usize, bytes_max: usize) -> &mut BytesMut {
         if self.open.len() + bytes > bytes_max {
             self.close(Bytes::new());
         }
@@ -76,7 +76,7 @@ impl Outbox {
         if bundles.closed_bytes >= LANE_BYTES_MAX {
             return Err(SendError::Full);
         }
-        let open = bundles.with_room(frame.len() + OVERHEAD_BYTES, self.bundle_bytes_max);
+        let open = bundles.with_capacity(frame.len() + OVERHEAD_BYTES, self.bundle_bytes_max);
         if frame.body.len() <= COPIED_BYTES_MAX {
             bundle::put_frame(group, &frame, open);
         } else {
@@ -91,7 +91,7 @@ impl Outbox {
         let bundles = &mut self.lanes[Lane::Control as usize];
         // The limit is large enough for a full resync of all groups.
         if bundles.closed_bytes < 4 * LANE_BYTES_MAX {
-            bundle::put_signal(signal, bundles.with_room(SIGNAL_BYTES_MAX, self.bundle_bytes_max));
+            bundle::put_signal(signal, bundles.with_capacity(SIGNAL_BYTES_MAX, self.bundle_bytes_max));
         }
     }
 

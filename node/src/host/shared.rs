@@ -19,7 +19,7 @@ use crate::lock::lock;
 use crate::worker::pool::Pools;
 
 /// The state that a host's task shares with the drivers of its groups.
-pub(crate) struct Exchange {
+pub(crate) struct HostShared {
     pub(crate) settings: Settings,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pools: Arc<Pools>,
@@ -41,7 +41,7 @@ pub(crate) struct Settings {
     pub(crate) node: NodeId,
     pub(crate) timing: Timing,
     /// Idle time after which a group quiesces. `None` if quiescence and host heartbeats are off.
-    pub(crate) rest_after: Option<Duration>,
+    pub(crate) quiesce_after: Option<Duration>,
     pub(crate) frame_bytes_max: usize,
     pub(crate) cache_bytes_max: usize,
     pub(crate) apply_bytes_max: usize,
@@ -54,15 +54,15 @@ pub(crate) struct Settings {
 pub(crate) struct Counts {
     pub(crate) running: AtomicUsize,
     pub(crate) leading: AtomicUsize,
-    pub(crate) resting: AtomicUsize,
+    pub(crate) quiescent: AtomicUsize,
     /// Bytes in all mailboxes.
-    pub(crate) mail_bytes: AtomicUsize,
+    pub(crate) queued_bytes: AtomicUsize,
 }
 
 impl Counts {
     /// Returns the number of replicas that are not quiescent, and at least 1.
     pub(crate) fn awake(&self) -> usize {
-        self.running.load(Relaxed).saturating_sub(self.resting.load(Relaxed)).max(1)
+        self.running.load(Relaxed).saturating_sub(self.quiescent.load(Relaxed)).max(1)
     }
 }
 
@@ -70,7 +70,7 @@ impl Counts {
 pub(crate) struct Peers {
     pub(crate) by_node: BTreeMap<NodeId, Peer>,
     /// Whether an outbox was written to since the host's task last flushed the outboxes.
-    pub(crate) has_mail: bool,
+    pub(crate) has_outgoing: bool,
     /// The waker of the host's task. `None` once the task has been woken.
     pub(crate) waker: Option<Waker>,
     settings: Settings,
@@ -90,18 +90,18 @@ pub(crate) struct Peer {
 
 impl Peers {
     pub(crate) const fn new(settings: Settings, random: Prng) -> Self {
-        Self { by_node: BTreeMap::new(), has_mail: false, waker: None, settings, random }
+        Self { by_node: BTreeMap::new(), has_outgoing: false, waker: None, settings, random }
     }
 
     /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if needed, and queues its first host heartbeat.
     pub(crate) fn to(&mut self, node: NodeId) -> &mut Peer {
-        self.has_mail = true;
+        self.has_outgoing = true;
         self.waker.take().into_iter().for_each(Waker::wake);
         self.by_node.entry(node).or_insert_with(|| {
             let (mut outbox, mut link) =
                 (Outbox::new(self.settings.frame_bytes_max), Link::new(self.random.roll()));
-            if self.settings.rest_after.is_some() {
-                outbox.signal(&link.pulse());
+            if self.settings.quiesce_after.is_some() {
+                outbox.signal(&link.next_heartbeat());
             }
             Peer { outbox, link, unused_since: None, is_used: false }
         })
@@ -116,7 +116,7 @@ impl Peers {
     }
 }
 
-impl Exchange {
+impl HostShared {
     /// Calls the transport, unless the host has ended.
     pub(crate) fn with_transport<T>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> Option<T> {
         lock(&self.transport).as_mut().map(|transport| call(&mut **transport))

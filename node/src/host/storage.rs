@@ -44,7 +44,7 @@ impl LogReader for AnyReader {
 }
 
 /// Implements the methods of [`LogStorage`] that delegate to `$field`.
-macro_rules! passed_on {
+macro_rules! delegate {
     ($field:tt) => {
         type Reader = AnyReader;
 
@@ -77,7 +77,7 @@ struct OfEngine<L> {
 }
 
 impl<L: LogStorage> LogStorage for OfEngine<L> {
-    passed_on!(log);
+    delegate!(log);
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
         Ok(Some(self.engine.0.to_owned()))
@@ -89,7 +89,7 @@ impl<L: LogStorage> LogStorage for OfEngine<L> {
 }
 
 impl LogStorage for AnyLog {
-    passed_on!(0);
+    delegate!(0);
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
         self.0.engine()

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::host::bundle::{self, Item, Items};
 use crate::host::host_state::HostState;
-use crate::host::link::{Consequence, Signal, Trust};
+use crate::host::link::{LinkAction, LinkState, Signal};
 use crate::host::mailbox::{Mailboxes, Notices, in_order};
 use crate::lock::lock;
 use crate::timer::DriverTimer;
@@ -27,7 +27,7 @@ const ARRIVALS_MAX: usize = 256;
 /// client requests must not queue behind them.
 const WOKEN_MAX: usize = 32;
 /// Interval between batches of wake-ups.
-const STEP: Duration = Duration::from_millis(1);
+const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 /// Time after which a peer that group 0 has removed is forgotten if no other group uses it, in multiples of `election_timeout_max`.
 const UNUSED_TIMEOUTS: u32 = 10;
 
@@ -35,9 +35,9 @@ const UNUSED_TIMEOUTS: u32 = 10;
 pub(crate) struct Task {
     state: Arc<HostState>,
     timer: DriverTimer,
-    pulse_at: Time,
+    heartbeat_at: Time,
     /// The groups that have a notice and are yet to be woken.
-    sleepers: VecDeque<GroupId>,
+    wake_queue: VecDeque<GroupId>,
     /// The earliest time of the next batch of wake-ups.
     wake_at: Time,
     /// Whether the last poll deferred the flush of the outboxes and the storage.
@@ -45,54 +45,54 @@ pub(crate) struct Task {
     has_stopped_all: bool,
     /// A reused buffer.
     arrivals: Vec<TransportEvent>,
-    consequences: Vec<Consequence>,
+    actions: Vec<LinkAction>,
     _running: watch::Sender<()>,
 }
 
 impl Task {
     pub(crate) fn new(state: Arc<HostState>, running: watch::Sender<()>) -> Self {
         Self {
-            timer: DriverTimer::new(state.exchange.clock.timer()),
+            timer: DriverTimer::new(state.shared.clock.timer()),
             state,
-            pulse_at: Time::ZERO,
-            sleepers: VecDeque::new(),
+            heartbeat_at: Time::ZERO,
+            wake_queue: VecDeque::new(),
             wake_at: Time::ZERO,
             has_waited: false,
             has_stopped_all: false,
             arrivals: Vec::new(),
-            consequences: Vec::new(),
+            actions: Vec::new(),
             _running: running,
         }
     }
 
     pub(crate) async fn run(mut self) {
-        let (state, exchange) = (self.state.clone(), self.state.exchange.clone());
+        let (state, shared) = (self.state.clone(), self.state.shared.clone());
         if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
             state.stop(&format!(
                 "a part of its host panicked (storage, transport or clock): {}",
                 panic_message(&*panic)
             ));
             self.stop_all();
-            in_order(&lock(&exchange.mailboxes)).for_each(|(_, mailbox)| mailbox.wake());
+            in_order(&lock(&shared.mailboxes)).for_each(|(_, mailbox)| mailbox.wake());
             poll_fn(|cx| state.poll_end(cx)).await;
         }
         // Closing a log blocks on a sync, so do it on the pool.
         let (closed, closing) = oneshot::channel::<()>();
-        let parts = (lock(&exchange.transport).take(), lock(&state.storage).take());
-        exchange.pools.machines.run(move || drop((parts, closed)));
+        let parts = (lock(&shared.transport).take(), lock(&state.storage).take());
+        shared.pools.machines.run(move || drop((parts, closed)));
         let _ = closing.await;
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let state = self.state.clone();
-        let exchange = &*state.exchange;
+        let shared = &*state.shared;
         self.timer.wakes(cx.waker());
         if state.poll_end(cx).is_ready() {
             // Send the last frames of the groups.
             self.flush(false);
             return Poll::Ready(());
         }
-        exchange.with_transport(|transport| {
+        shared.with_transport(|transport| {
             while self.arrivals.len() < ARRIVALS_MAX
                 && let Poll::Ready(arrival) = transport.poll_arrival(cx)
             {
@@ -100,27 +100,27 @@ impl Task {
             }
         });
         let mut is_busy = self.arrivals.len() == ARRIVALS_MAX;
-        let now = exchange.clock.now();
-        self.sort(now);
-        if now >= self.pulse_at {
-            self.pulse(now, is_busy);
+        let now = shared.clock.now();
+        self.route(now);
+        if now >= self.heartbeat_at {
+            self.send_heartbeats(now, is_busy);
         }
-        if exchange.stopped.get().is_some() {
+        if shared.stopped.get().is_some() {
             self.stop_all();
         }
         // Yield once before flushing, so that groups which were woken together share their bundles and their sync.
-        let (is_blocked, waits) = self.flush(!self.has_waited && exchange.counts.awake() > 1);
+        let (is_blocked, waits) = self.flush(!self.has_waited && shared.counts.awake() > 1);
         self.has_waited = waits;
         if !waits {
             self.drive_storage(cx);
         }
-        self.wake_sleepers(now);
-        let next_step = if is_blocked || !self.sleepers.is_empty() {
-            self.wake_at.max(now + STEP / 2)
+        self.wake_next_batch(now);
+        let next_step = if is_blocked || !self.wake_queue.is_empty() {
+            self.wake_at.max(now + WAKE_INTERVAL / 2)
         } else {
             Time::MAX
         };
-        is_busy |= self.timer.poll(self.pulse_at.min(next_step));
+        is_busy |= self.timer.poll(self.heartbeat_at.min(next_step));
         if is_busy || waits {
             cx.waker().wake_by_ref();
         }
@@ -128,12 +128,12 @@ impl Task {
     }
 
     /// Routes the received transport events to the mailboxes.
-    fn sort(&mut self, now: Time) {
+    fn route(&mut self, now: Time) {
         if self.arrivals.is_empty() {
             return;
         }
         let (state, mut arrivals) = (self.state.clone(), std::mem::take(&mut self.arrivals));
-        let (mailboxes, bytes) = (lock(&state.exchange.mailboxes), &state.exchange.counts.mail_bytes);
+        let (mailboxes, bytes) = (lock(&state.shared.mailboxes), &state.shared.counts.queued_bytes);
         let first = mailboxes.get(&GroupId::ZERO);
         for arrival in arrivals.drain(..) {
             match &arrival {
@@ -141,13 +141,13 @@ impl Task {
                     self.unbundle(now, *from, frame.clone(), &mailboxes);
                     continue;
                 }
-                TransportEvent::Frame { from, .. } if !self.answers(*from) => {
-                    first.iter().for_each(|first| first.leave(Notices::WAKE));
+                TransportEvent::Frame { from, .. } if !self.echoes_heartbeats(*from) => {
+                    first.iter().for_each(|first| first.notify(Notices::WAKE));
                 }
                 TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
-                    self.tell_of_connection(*peer, &arrival, &mailboxes);
+                    self.report_connection(*peer, &arrival, &mailboxes);
                 }
-                TransportEvent::Refused { reason, .. } => state.note(reason),
+                TransportEvent::Refused { reason, .. } => state.warn(reason),
                 _ => {}
             }
             first.into_iter().for_each(|first| first.deliver(arrival.clone(), bytes));
@@ -157,34 +157,34 @@ impl Task {
 
     /// Returns whether `peer` echoes host heartbeats. If it does not, each of its frames wakes the receiving group, which then keeps
     /// sending its own heartbeats.
-    fn answers(&self, peer: NodeId) -> bool {
-        lock(&self.state.exchange.peers).link(peer).is_some_and(|link| link.answered_at.is_some())
+    fn echoes_heartbeats(&self, peer: NodeId) -> bool {
+        lock(&self.state.shared.peers).link(peer).is_some_and(|link| link.echoed_at.is_some())
     }
 
     /// Passes a connection event to the groups other than 0. With host heartbeats on, groups get `Connected` only after the peer's
     /// quiescence records are confirmed.
-    fn tell_of_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
-        let exchange = &self.state.exchange;
-        let (mut peers, is_lost) = (lock(&exchange.peers), matches!(arrival, TransportEvent::Unreachable(_)));
-        let pulses = exchange.settings.rest_after.is_some();
+    fn report_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
+        let shared = &self.state.shared;
+        let (mut peers, is_lost) = (lock(&shared.peers), matches!(arrival, TransportEvent::Unreachable(_)));
+        let has_host_heartbeats = shared.settings.quiesce_after.is_some();
         if peers.link(node).is_none() {
             return;
         }
         let peer = peers.to(node);
         peer.outbox.is_unreachable = is_lost;
-        if pulses && !is_lost {
-            peer.outbox.signal(&peer.link.pulse());
+        if has_host_heartbeats && !is_lost {
+            peer.outbox.signal(&peer.link.next_heartbeat());
         }
-        let is_in_step = peer.link.trust == Trust::Vouched;
+        let is_confirmed = peer.link.state == LinkState::Confirmed;
         drop(peers);
-        if is_lost || !pulses || is_in_step {
-            self.tell_others(arrival, mailboxes);
+        if is_lost || !has_host_heartbeats || is_confirmed {
+            self.deliver_to_other_groups(arrival, mailboxes);
         }
     }
 
     /// Delivers an event to all groups other than 0.
-    fn tell_others(&self, arrival: &TransportEvent, mailboxes: &Mailboxes) {
-        let bytes = &self.state.exchange.counts.mail_bytes;
+    fn deliver_to_other_groups(&self, arrival: &TransportEvent, mailboxes: &Mailboxes) {
+        let bytes = &self.state.shared.counts.queued_bytes;
         let others = in_order(mailboxes).filter(|(group, _)| *group != GroupId::ZERO);
         others.for_each(|(_, mailbox)| mailbox.deliver(arrival.clone(), bytes));
     }
@@ -192,113 +192,113 @@ impl Task {
     /// Delivers the frames of a bundle to their groups, and handles its signals.
     fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
         let state = self.state.clone();
-        let (exchange, mut answers) = (&state.exchange, self.answers(from));
-        answers |= mutated("host/rests-towards-anybody");
+        let (shared, mut echoes) = (&state.shared, self.echoes_heartbeats(from));
+        echoes |= mutated("host/rests-towards-anybody");
         for item in Items::of(bundle) {
             match item {
                 // Frames for a group that does not run here are dropped. Engines tolerate lost frames.
                 Ok(Item::Frame(group, frame)) => {
                     let Some(mailbox) = mailboxes.get(&group) else { continue };
-                    if !answers {
-                        mailbox.leave(Notices::WAKE);
+                    if !echoes {
+                        mailbox.notify(Notices::WAKE);
                     }
-                    mailbox.deliver(TransportEvent::Frame { from, frame }, &exchange.counts.mail_bytes);
+                    mailbox.deliver(TransportEvent::Frame { from, frame }, &shared.counts.queued_bytes);
                 }
-                Ok(Item::Signal(signal)) if exchange.settings.rest_after.is_some() => {
-                    self.hear(now, from, signal, mailboxes);
+                Ok(Item::Signal(signal)) if shared.settings.quiesce_after.is_some() => {
+                    self.handle_signal(now, from, signal, mailboxes);
                 }
                 Ok(Item::Signal(_)) => {}
-                Err(error) => state.note(&format!("node {from} sent an invalid frame: {error}")),
+                Err(error) => state.warn(&format!("node {from} sent an invalid frame: {error}")),
             }
         }
     }
 
     /// Passes a signal to the link with `from`, and executes the link's actions.
-    fn hear(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
-        let mut peers = lock(&self.state.exchange.peers);
+    fn handle_signal(&mut self, now: Time, from: NodeId, signal: Signal, mailboxes: &Mailboxes) {
+        let mut peers = lock(&self.state.shared.peers);
         if peers.link(from).is_none() {
             peers.to(from);
         }
         if let Some(peer) = peers.by_node.get_mut(&from) {
-            peer.link.hear(now, signal, &mut self.consequences);
+            peer.link.handle_signal(now, signal, &mut self.actions);
         }
         // Hold the lock while sending, so that no record change is interleaved with a full resync.
-        for consequence in &self.consequences {
-            if let Consequence::Send(signal) = consequence {
+        for action in &self.actions {
+            if let LinkAction::Send(signal) = action {
                 peers.signal(from, signal);
             }
         }
         drop(peers);
-        self.draw_consequences(from, mailboxes);
+        self.execute_link_actions(from, mailboxes);
     }
 
     /// Executes the buffered actions of the link with `peer`.
-    fn draw_consequences(&mut self, peer: NodeId, mailboxes: &Mailboxes) {
-        let mut consequences = std::mem::take(&mut self.consequences);
-        for consequence in consequences.drain(..) {
-            match consequence {
-                Consequence::Send(_) => {} // already sent
-                Consequence::Check(group) => self.notify(group, Notices::CHECK, mailboxes),
-                Consequence::Wake(group) => self.notify(group, Notices::WAKE, mailboxes),
-                Consequence::Unlisted(group, vouched_at) => {
+    fn execute_link_actions(&mut self, peer: NodeId, mailboxes: &Mailboxes) {
+        let mut actions = std::mem::take(&mut self.actions);
+        for action in actions.drain(..) {
+            match action {
+                LinkAction::Send(_) => {} // already sent
+                LinkAction::Check(group) => self.notify(group, Notices::CHECK, mailboxes),
+                LinkAction::Wake(group) => self.notify(group, Notices::WAKE, mailboxes),
+                LinkAction::RecordRemoved(group, confirmed_at) => {
                     mailboxes
                         .get(&group)
                         .into_iter()
-                        .for_each(|mailbox| mailbox.set_unlisted(peer, vouched_at));
+                        .for_each(|mailbox| mailbox.set_removed_record(peer, confirmed_at));
                     self.notify(group, Notices::CHECK, mailboxes);
                 }
-                Consequence::Vouches => {
+                LinkAction::Confirmed => {
                     tracing::info!("the host of node {peer} pulses");
-                    self.tell_others(&TransportEvent::Connected(peer), mailboxes);
+                    self.deliver_to_other_groups(&TransportEvent::Connected(peer), mailboxes);
                 }
-                Consequence::Silent => tracing::info!(
+                LinkAction::TimedOut => tracing::info!(
                     "the host of node {peer} is silent: the groups that it leads elect other leaders"
                 ),
             }
         }
-        consequences.shrink_to(ARRIVALS_MAX);
-        self.consequences = consequences;
+        actions.shrink_to(ARRIVALS_MAX);
+        self.actions = actions;
     }
 
     /// Sets a notice for a group, and queues the group for a wake-up.
     fn notify(&mut self, group: GroupId, notices: Notices, mailboxes: &Mailboxes) {
         if let Some(mailbox) = mailboxes.get(&group) {
-            mailbox.leave(notices);
+            mailbox.notify(notices);
             if mailbox.queue_for_waking() {
-                self.sleepers.push_back(group);
+                self.wake_queue.push_back(group);
             }
         }
     }
 
     /// Wakes the next batch of queued groups, if it is due.
-    fn wake_sleepers(&mut self, now: Time) {
-        if self.sleepers.is_empty() || now < self.wake_at {
+    fn wake_next_batch(&mut self, now: Time) {
+        if self.wake_queue.is_empty() || now < self.wake_at {
             return;
         }
-        self.wake_at = now + STEP;
-        let mailboxes = lock(&self.state.exchange.mailboxes);
-        let next = self.sleepers.drain(..WOKEN_MAX.min(self.sleepers.len()));
-        next.filter_map(|group| mailboxes.get(&group)).for_each(|mailbox| mailbox.wake_in_turn());
+        self.wake_at = now + WAKE_INTERVAL;
+        let mailboxes = lock(&self.state.shared.mailboxes);
+        let next = self.wake_queue.drain(..WOKEN_MAX.min(self.wake_queue.len()));
+        next.filter_map(|group| mailboxes.get(&group)).for_each(|mailbox| mailbox.wake_queued());
     }
 
     /// Sends a host heartbeat to each peer, and removes unused peers. Also checks the links' timeouts, unless `has_backlog` says that host
     /// heartbeats may be waiting in the transport.
-    fn pulse(&mut self, now: Time, has_backlog: bool) {
+    fn send_heartbeats(&mut self, now: Time, has_backlog: bool) {
         let state = self.state.clone();
-        let (exchange, timing) = (&state.exchange, state.exchange.settings.timing);
-        self.pulse_at = now + timing.heartbeat;
-        exchange.pools.machines.relieve();
-        let mailboxes = lock(&exchange.mailboxes);
-        let nodes: Vec<NodeId> = lock(&exchange.peers).by_node.keys().copied().collect();
+        let (shared, timing) = (&state.shared, state.shared.settings.timing);
+        self.heartbeat_at = now + timing.heartbeat;
+        shared.pools.machines.add_thread_if_stuck();
+        let mailboxes = lock(&shared.mailboxes);
+        let nodes: Vec<NodeId> = lock(&shared.peers).by_node.keys().copied().collect();
         for node in nodes {
-            let mut peers = lock(&exchange.peers);
-            peers.has_mail = true;
+            let mut peers = lock(&shared.peers);
+            peers.has_outgoing = true;
             let Some(peer) = peers.by_node.get_mut(&node) else { continue };
-            if exchange.settings.rest_after.is_some() {
+            if shared.settings.quiesce_after.is_some() {
                 if !has_backlog {
-                    peer.link.pass(now, timing.election_timeout_min, &mut self.consequences);
+                    peer.link.check_timeouts(now, timing.election_timeout_min, &mut self.actions);
                 }
-                peer.outbox.signal(&peer.link.pulse());
+                peer.outbox.signal(&peer.link.next_heartbeat());
             }
             if std::mem::take(&mut peer.is_used) || !peer.link.is_empty() {
                 peer.unused_since = peer.unused_since.map(|_| now);
@@ -308,41 +308,41 @@ impl Task {
                 .is_some_and(|since| now.since(since) >= timing.election_timeout_max * UNUSED_TIMEOUTS)
             {
                 peers.by_node.remove(&node);
-                exchange.with_transport(|transport| transport.forget(node));
+                shared.with_transport(|transport| transport.forget(node));
             }
             drop(peers);
-            self.draw_consequences(node, &mailboxes);
+            self.execute_link_actions(node, &mailboxes);
         }
     }
 
     /// Passes the bundles to the transport, unless `may_wait` defers that to the next poll. Returns whether the transport is full, and
     /// whether the flush was deferred.
     fn flush(&self, may_wait: bool) -> (bool, bool) {
-        let exchange = &self.state.exchange;
-        let mut peers = lock(&exchange.peers);
-        if !peers.has_mail || may_wait {
-            return (false, peers.has_mail);
+        let shared = &self.state.shared;
+        let mut peers = lock(&shared.peers);
+        if !peers.has_outgoing || may_wait {
+            return (false, peers.has_outgoing);
         }
-        let is_blocked = exchange.with_transport(|transport| {
+        let is_blocked = shared.with_transport(|transport| {
             let peers = peers.by_node.iter_mut();
             peers.fold(false, |any, (node, peer)| {
                 peer.outbox.flush(|lane, bundle| transport.send(*node, lane, bundle)) || any
             })
         });
-        peers.has_mail = is_blocked == Some(true);
-        (peers.has_mail, false)
+        peers.has_outgoing = is_blocked == Some(true);
+        (peers.has_outgoing, false)
     }
 
     /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
         let (state, mut overdue) = (self.state.clone(), Vec::new());
         let worked = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
-        if let Some(Err(error)) = worked.filter(|_| state.exchange.stopped.get().is_none()) {
+        if let Some(Err(error)) = worked.filter(|_| state.shared.stopped.get().is_none()) {
             state.stop(&format!("the log could not be written: {error}"));
             self.stop_all();
         }
         if !overdue.is_empty() {
-            let mailboxes = lock(&state.exchange.mailboxes);
+            let mailboxes = lock(&state.shared.mailboxes);
             overdue.into_iter().for_each(|group| self.notify(group, Notices::COMPACT, &mailboxes));
         }
     }
@@ -350,7 +350,7 @@ impl Task {
     fn stop_all(&mut self) {
         if !std::mem::replace(&mut self.has_stopped_all, true) {
             let state = self.state.clone();
-            let mailboxes = lock(&state.exchange.mailboxes);
+            let mailboxes = lock(&state.shared.mailboxes);
             in_order(&mailboxes).for_each(|(group, _)| self.notify(group, Notices::STOP, &mailboxes));
         }
     }
@@ -359,11 +359,11 @@ impl Task {
 impl Drop for Task {
     /// Closes the storage even if the runtime was dropped. A remaining handle must not keep the data directory locked.
     fn drop(&mut self) {
-        let exchange = &self.state.exchange;
+        let shared = &self.state.shared;
         self.state.stop(RUNTIME_GONE);
-        let parts = (lock(&exchange.transport).take(), lock(&self.state.storage).take());
+        let parts = (lock(&shared.transport).take(), lock(&self.state.storage).take());
         drop(parts);
-        exchange.pools.machines.close();
-        exchange.pools.snapshots.close();
+        shared.pools.machines.close();
+        shared.pools.snapshots.close();
     }
 }

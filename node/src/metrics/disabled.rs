@@ -2,13 +2,13 @@
 
 use consensus_api::{Error, GroupId, Identity, Lane, Time, WriteSeq};
 
-use crate::metrics::Reading;
+use crate::metrics::Gauges;
 
 /// Records nothing.
-pub(crate) struct Meter;
+pub(crate) struct Metrics;
 
 #[allow(clippy::unused_self, reason = "the shape of the one that counts")]
-impl Meter {
+impl Metrics {
     pub(crate) const fn new(_: &Identity, _: Option<GroupId>) -> Self {
         Self
     }
@@ -35,5 +35,5 @@ impl Meter {
 
     pub(crate) const fn snapshot_received(&self) {}
 
-    pub(crate) const fn show(&mut self, _: &Reading) {}
+    pub(crate) const fn set_gauges(&mut self, _: &Gauges) {}
 }

@@ -7,17 +7,17 @@ mod disabled;
 mod recording;
 
 #[cfg(not(feature = "metrics"))]
-pub(crate) use disabled::Meter;
+pub(crate) use disabled::Metrics;
 #[cfg(feature = "metrics")]
-pub(crate) use recording::Meter;
+pub(crate) use recording::Metrics;
 
 use consensus_api::{EngineStatus, Index};
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read by the feature only"))]
-pub(crate) struct Reading {
-    pub(crate) standing: EngineStatus,
+pub(crate) struct Gauges {
+    pub(crate) engine_status: EngineStatus,
     pub(crate) applied: Index,
     pub(crate) snapshot: Index,
     pub(crate) cached_bytes: usize,

@@ -12,10 +12,10 @@ use metrics::{
     gauge, histogram,
 };
 
-use crate::metrics::Reading;
+use crate::metrics::Gauges;
 
 /// The metrics of a node. Every handle is registered once, so that counting is an atomic addition.
-pub(crate) struct Meter {
+pub(crate) struct Metrics {
     proposals: Counter,
     proposal_bytes: Counter,
     reads: Counter,
@@ -41,15 +41,15 @@ pub(crate) struct Meter {
     snapshot: Gauge,
     cached_bytes: Gauge,
     /// The sequence number and the submission time of each write in flight, oldest first.
-    under_way: VecDeque<(WriteSeq, Time)>,
-    shown: Option<Reading>,
+    in_flight: VecDeque<(WriteSeq, Time)>,
+    last_gauges: Option<Gauges>,
     touch_at: Time,
     /// The labels of all metrics of this node.
-    whose: Vec<Label>,
+    labels: Vec<Label>,
 }
 
 /// Interval at which every metric is touched. An exporter may drop an idle metric, and its handle would then stay disconnected.
-const TOUCHED_EVERY: Duration = Duration::from_secs(10);
+const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name, the unit and the description of each counter.
 const COUNTERS: [(&str, Unit, &str); 14] = [
@@ -84,29 +84,29 @@ const GAUGES: [(&str, Unit, &str); 8] = [
 const WRITE_SECONDS: &str = "quorate_write_seconds";
 
 fn describe() {
-    for (name, unit, tells) in COUNTERS {
-        describe_counter!(name, unit, tells);
+    for (name, unit, description) in COUNTERS {
+        describe_counter!(name, unit, description);
     }
-    for (name, unit, tells) in GAUGES {
-        describe_gauge!(name, unit, tells);
+    for (name, unit, description) in GAUGES {
+        describe_gauge!(name, unit, description);
     }
     describe_histogram!(WRITE_SECONDS, Unit::Seconds, "From handing a batch to the log until it is durable.");
 }
 
-impl Meter {
+impl Metrics {
     /// Registers the metrics of a node, labelled with its cluster and its ID. On a host they are also labelled with the group.
     pub(crate) fn new(identity: &Identity, group: Option<GroupId>) -> Self {
         describe();
-        let mut whose = vec![
+        let mut labels = vec![
             Label::new("cluster", identity.cluster.to_string()),
             Label::new("node", identity.node.to_string()),
         ];
-        whose.extend(group.map(|group| Label::new("group", group.to_string())));
+        labels.extend(group.map(|group| Label::new("group", group.to_string())));
         let with = |name: &'static str, value: &'static str| {
-            whose.iter().cloned().chain([Label::new(name, value)]).collect::<Vec<_>>()
+            labels.iter().cloned().chain([Label::new(name, value)]).collect::<Vec<_>>()
         };
-        let count = |name: &'static str| counter!(name, whose.clone());
-        let level = |name: &'static str| gauge!(name, whose.clone());
+        let count = |name: &'static str| counter!(name, labels.clone());
+        let level = |name: &'static str| gauge!(name, labels.clone());
         let failed = |kind: &'static str| counter!("quorate_failed_total", with("kind", kind));
         let by_lane =
             |name: &'static str| ["control", "data", "bulk"].map(|lane| counter!(name, with("lane", lane)));
@@ -117,7 +117,7 @@ impl Meter {
             refused: failed("refused"),
             unknown: failed("unknown"),
             writes: count("quorate_writes_total"),
-            write_seconds: histogram!(WRITE_SECONDS, whose.clone()),
+            write_seconds: histogram!(WRITE_SECONDS, labels.clone()),
             frames_sent: by_lane("quorate_frames_sent_total"),
             bytes_sent: by_lane("quorate_bytes_sent_total"),
             frames_dropped: count("quorate_frames_dropped_total"),
@@ -134,10 +134,10 @@ impl Meter {
             applied: level("quorate_applied_index"),
             snapshot: level("quorate_snapshot_index"),
             cached_bytes: level("quorate_cached_bytes"),
-            under_way: VecDeque::new(),
-            shown: None,
+            in_flight: VecDeque::new(),
+            last_gauges: None,
             touch_at: Time::ZERO,
-            whose,
+            labels,
         }
     }
 
@@ -146,7 +146,7 @@ impl Meter {
         if now < self.touch_at {
             return;
         }
-        self.touch_at = now + TOUCHED_EVERY;
+        self.touch_at = now + TOUCH_INTERVAL;
         let counters = [
             &self.proposals,
             &self.proposal_bytes,
@@ -164,11 +164,11 @@ impl Meter {
         ];
         let by_lane = self.frames_sent.iter().chain(&self.bytes_sent);
         counters.into_iter().chain(by_lane).for_each(|counter| counter.increment(0));
-        if let Some(shown) = self.shown {
-            self.show(&shown);
+        if let Some(last_gauges) = self.last_gauges {
+            self.set_gauges(&last_gauges);
         }
         // A histogram cannot be touched without recording a value, so register it again.
-        self.write_seconds = histogram!(WRITE_SECONDS, self.whose.clone());
+        self.write_seconds = histogram!(WRITE_SECONDS, self.labels.clone());
     }
 
     pub(crate) fn proposed(&self, commands: u32, bytes: usize) {
@@ -188,13 +188,13 @@ impl Meter {
 
     pub(crate) fn write_began(&mut self, seq: WriteSeq, now: Time) {
         self.writes.increment(1);
-        self.under_way.push_back((seq, now));
+        self.in_flight.push_back((seq, now));
     }
 
     /// Records the latency of all writes up to `upto`, which are now durable.
     pub(crate) fn writes_ended(&mut self, upto: WriteSeq, now: Time) {
-        let ended = self.under_way.partition_point(|(seq, _)| *seq <= upto);
-        for (_, begin) in self.under_way.drain(..ended) {
+        let ended = self.in_flight.partition_point(|(seq, _)| *seq <= upto);
+        for (_, begin) in self.in_flight.drain(..ended) {
             self.write_seconds.record(now.since(begin).as_secs_f64());
         }
     }
@@ -227,26 +227,28 @@ impl Meter {
 
     /// Sets the gauges, and counts elections and leader changes.
     #[allow(clippy::cast_precision_loss, reason = "gauges are floats; a log never holds 2^52 entries")]
-    pub(crate) fn show(&mut self, now: &Reading) {
-        let standing = now.standing;
-        let before = self.shown.replace(*now).map(|shown| shown.standing);
-        if standing.role == Role::Candidate && before.is_none_or(|before| before.role != Role::Candidate) {
+    pub(crate) fn set_gauges(&mut self, now: &Gauges) {
+        let engine_status = now.engine_status;
+        let before = self.last_gauges.replace(*now).map(|last_gauges| last_gauges.engine_status);
+        if engine_status.role == Role::Candidate && before.is_none_or(|before| before.role != Role::Candidate)
+        {
             self.elections.increment(1);
         }
-        if standing.leader.is_some() && before.is_none_or(|before| before.leader != standing.leader) {
+        if engine_status.leader.is_some() && before.is_none_or(|before| before.leader != engine_status.leader)
+        {
             self.leader_changes.increment(1);
         }
-        self.is_leader.set(f64::from(u8::from(standing.role == Role::Leader)));
-        self.term.iter().for_each(|term| term.set(standing.generation.round as f64));
-        self.last.set(standing.last.0 as f64);
-        self.commit.set(standing.commit.0 as f64);
+        self.is_leader.set(f64::from(u8::from(engine_status.role == Role::Leader)));
+        self.term.iter().for_each(|term| term.set(engine_status.generation.round as f64));
+        self.last.set(engine_status.last.0 as f64);
+        self.commit.set(engine_status.commit.0 as f64);
         self.applied.set(now.applied.0 as f64);
         self.snapshot.set(now.snapshot.0 as f64);
         self.cached_bytes.set(now.cached_bytes as f64);
     }
 }
 
-impl Drop for Meter {
+impl Drop for Metrics {
     /// Resets the leader gauge, because a stopped node does not lead.
     fn drop(&mut self) {
         self.is_leader.set(0.0);

@@ -8,16 +8,16 @@ use consensus_api::{
 use tokio::runtime::Handle;
 use tracing::Instrument;
 
-use crate::driver::inputs::Intake;
+use crate::driver::inputs::RequestReceiver;
 use crate::driver::status_publisher::{StatusPublisher, status_of};
 use crate::driver::{Driver, DriverParts};
 use crate::handle::Node;
 use crate::handle::budget::Budget;
-use crate::handle::shared::{RequestSender, Shared};
+use crate::handle::shared::{NodeShared, RequestSender};
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use crate::host::group_setup::Hosting;
-use crate::host::hosted_group::Tenancy;
-use crate::metrics::Meter;
+use crate::host::group_setup::GroupSetup;
+use crate::host::hosted_group::HostedGroup;
+use crate::metrics::Metrics;
 use crate::worker::WorkerSetup;
 use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
@@ -33,17 +33,17 @@ pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {
     pub(crate) storage: L,
     pub(crate) transport: T,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) options: NodeConfig,
+    pub(crate) config: NodeConfig,
     pub(crate) placement: Placement,
     /// Whether snapshots of any size are verified.
-    pub(crate) proofreads: bool,
+    pub(crate) verifies_snapshots: bool,
 }
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> {
     /// Spawns the node's driver in the current tracing span, and returns its handle.
     pub(crate) fn start<D>(
         self,
-        hosting: Option<Hosting>,
+        group_setup: Option<GroupSetup>,
         runtime: &Handle,
     ) -> Result<Node<S, D>, StartError> {
         let Self {
@@ -53,49 +53,53 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
             storage,
             transport,
             clock,
-            options,
+            config,
             placement,
-            proofreads,
+            verifies_snapshots,
         } = self;
-        match &hosting {
-            Some(Hosting { interned, .. }) => {
-                replica.share(interned.options(&options), interned.form::<S::Command>());
+        match &group_setup {
+            Some(GroupSetup { interned, .. }) => {
+                replica.share_config(interned.config(&config), interned.schema::<S::Command>());
             }
             None => replica.set_command_form(S::Command::form()),
         }
         let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
-        let post = hosting.as_ref().map(|hosting| &hosting.claim.0);
-        let group = post.map(|post| post.group);
-        let (budget, requests, receiver) =
-            Budget::channel(options.request_bytes_max, post.map(|post| post.exchange.budget.clone()));
-        let threads =
-            post.map_or(Threads::Own(identity.node), |post| Threads::Shared(post.exchange.pools.clone()));
+        let group_transport = group_setup.as_ref().map(|group_setup| &group_setup.registration.0);
+        let group = group_transport.map(|group_transport| group_transport.group);
+        let (budget, requests, receiver) = Budget::channel(
+            config.request_bytes_max,
+            group_transport.map(|group_transport| group_transport.shared.budget.clone()),
+        );
+        let threads = group_transport.map_or(Threads::Own(identity.node), |group_transport| {
+            Threads::Shared(group_transport.shared.pools.clone())
+        });
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
         let kept = Arc::downgrade(&snapshots);
         replica.log_time_passes(clock.now(), applier.log_time());
-        let setup = WorkerSetup { applier, snapshots, runtime: runtime.clone(), placement, proofreads };
+        let setup =
+            WorkerSetup { applier, snapshots, runtime: runtime.clone(), placement, verifies_snapshots };
         let (mut worker, feedback) = WorkerPort::new(setup, threads);
         worker.place().map_err(no_thread)?;
         let parts = DriverParts {
-            tenancy: hosting.map(|hosting| Tenancy::new(hosting.claim, &mut replica)),
+            hosted: group_setup.map(|group_setup| HostedGroup::new(group_setup.registration, &mut replica)),
             replica,
             log: storage,
             transport,
             clock,
-            intake: Intake::new(receiver, budget.clone()),
+            receiver: RequestReceiver::new(receiver, budget.clone()),
             publisher,
-            meter: Meter::new(&identity, group),
+            metrics: Metrics::new(&identity, group),
         };
         runtime.spawn(Box::new(Driver::new(parts, worker, feedback)).run().in_current_span());
         let group = group.unwrap_or(GroupId::ZERO);
-        Ok(Node::new(Shared::new(
+        Ok(Node::new(NodeShared::new(
             &identity,
             group,
             origin,
             RequestSender { requests, budget },
             status,
-            &options,
+            &config,
             kept,
         )))
     }

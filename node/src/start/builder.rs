@@ -12,7 +12,7 @@ use consensus_api::{
 use tokio::runtime::Handle;
 
 use crate::handle::Node;
-use crate::host::group_setup::Hosting;
+use crate::host::group_setup::GroupSetup;
 use crate::start::assembly::Parts;
 use crate::start::choice::Choice;
 use crate::start::initial_state::{restore_newest, save_initial_state};
@@ -59,17 +59,17 @@ pub struct Builder<S, D, E, L, T> {
     storage: L,
     transport: T,
     clock: Option<Arc<dyn Clock>>,
-    options: NodeConfig,
+    config: NodeConfig,
     /// The options of the engine that was selected when they were set.
     engine_options: Option<Box<dyn Any + Send>>,
     /// Whether the node waits to be added instead of bootstrapping a cluster.
     joins: bool,
     /// Whether snapshots of any size are verified.
-    proofreads: bool,
+    verifies_snapshots: bool,
     /// Whether the engine was selected by default, and not by the program.
     by_default: bool,
     /// Set for a group of a host.
-    hosting: Option<Hosting>,
+    group_setup: Option<GroupSetup>,
     engines: PhantomData<fn() -> (D, E)>,
 }
 
@@ -83,12 +83,12 @@ impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
             storage: NoStorage,
             transport: NoTransport,
             clock: None,
-            options: NodeConfig::default(),
+            config: NodeConfig::default(),
             engine_options: None,
             joins: false,
-            proofreads: cfg!(debug_assertions),
+            verifies_snapshots: cfg!(debug_assertions),
             by_default: false,
-            hosting: None,
+            group_setup: None,
             engines: PhantomData,
         }
     }
@@ -126,8 +126,8 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 
     fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
-        let Self { cluster, node, members, machine, storage, transport, hosting, .. } = self;
-        let Self { clock, options, engine_options, joins, proofreads, by_default, .. } = self;
+        let Self { cluster, node, members, machine, storage, transport, group_setup, .. } = self;
+        let Self { clock, config, engine_options, joins, verifies_snapshots, by_default, .. } = self;
         let (storage, transport) = parts(storage, transport);
         let engines = PhantomData;
         Builder {
@@ -138,26 +138,30 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             storage,
             transport,
             clock,
-            options,
+            config,
             engine_options,
             joins,
-            proofreads,
+            verifies_snapshots,
             by_default,
-            hosting,
+            group_setup,
             engines,
         }
     }
 
     /// Makes the node a group of a host, with the host's clock.
-    pub(crate) fn hosted(mut self, hosting: Hosting, engine_options: Option<Box<dyn Any + Send>>) -> Self {
-        self.clock = Some(hosting.claim.0.exchange.clock.clone());
-        if let Some(seed) = hosting.simulation_seed {
+    pub(crate) fn hosted(
+        mut self,
+        group_setup: GroupSetup,
+        engine_options: Option<Box<dyn Any + Send>>,
+    ) -> Self {
+        self.clock = Some(group_setup.registration.0.shared.clock.clone());
+        if let Some(seed) = group_setup.simulation_seed {
             // Timing-based placement and threads would make a simulation nondeterministic.
-            (self.options.seed, self.proofreads) = (Some(seed), false);
-            self.options.apply_on =
-                self.options.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
+            (self.config.seed, self.verifies_snapshots) = (Some(seed), false);
+            self.config.apply_on =
+                self.config.apply_on.or(Some(if seed % 2 == 0 { ApplyOn::Inline } else { ApplyOn::Thread }));
         }
-        Self { hosting: Some(hosting), engine_options, ..self }
+        Self { group_setup: Some(group_setup), engine_options, ..self }
     }
 
     /// Sets the options of the currently selected engine.
@@ -194,14 +198,14 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     /// background, and takes as much time and memory as a restore.
     #[must_use]
     pub fn verify_snapshots(mut self) -> Self {
-        self.proofreads = true;
+        self.verifies_snapshots = true;
         self
     }
 
     /// Sets the options of the node. [`NodeConfig`] lists their defaults and ranges.
     #[must_use]
     pub fn config(mut self, config: NodeConfig) -> Self {
-        self.options = config;
+        self.config = config;
         self
     }
 
@@ -239,45 +243,45 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         L: LogStorage,
         T: Transport,
     {
-        let Self { cluster, node, members, machine, mut storage, mut transport, hosting, .. } = self;
-        let Self { clock, mut options, engine_options, joins, proofreads, by_default, .. } = self;
+        let Self { cluster, node, members, machine, mut storage, mut transport, group_setup, .. } = self;
+        let Self { clock, mut config, engine_options, joins, verifies_snapshots, by_default, .. } = self;
         let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        options.check_with_transport(transport.frame_bytes_max())?;
+        config.check_with_transport(transport.frame_bytes_max())?;
         let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
         let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let (cluster, initial_members) =
-            hosting.iter().fold((cluster, initial_members), |own, it| it.interned.cluster(own));
-        let simulated = hosting.as_ref().and_then(|hosting| hosting.simulation_seed);
+            group_setup.iter().fold((cluster, initial_members), |own, it| it.interned.cluster(own));
+        let simulated = group_setup.as_ref().and_then(|group_setup| group_setup.simulation_seed);
         let (incarnation, seed) =
-            (Incarnation(simulated.map_or_else(draw, Ok)?), options.seed.map_or_else(draw, Ok)?);
+            (Incarnation(simulated.map_or_else(draw, Ok)?), config.seed.map_or_else(draw, Ok)?);
         let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let mut identity =
             Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
         // All further log lines name the node, including those of the threads and tasks that start in this span.
-        let group = hosting.as_ref().map(|hosting| hosting.claim.0.group.0);
+        let group = group_setup.as_ref().map(|group_setup| group_setup.registration.0.group.0);
         let span = tracing::info_span!(parent: None, "node", id = node.0, cluster = %identity.cluster, group);
-        let _within = span.entered();
+        let _guard = span.entered();
         let mut recovered = storage.attach(&identity)?;
         identity.store = recovered.store;
-        let is_sole_founder = initial_members.voters().len() == 1;
-        recovered.is_substitute |= is_sole_founder && hosting.as_ref().is_some_and(Hosting::is_substitute);
+        let is_only_member = initial_members.voters().len() == 1;
+        recovered.is_substitute |=
+            is_only_member && group_setup.as_ref().is_some_and(GroupSetup::is_substitute);
         if by_default && recovered.outline == LogSummary::default() {
             tracing::info!("no engine was named, so this new log is one of {}: {NAME_ONE}", E::NAME);
         }
 
         let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
         if !snapshots.is_available() {
-            options.snapshot_every_bytes = 0;
+            config.snapshot_every_bytes = 0;
         }
         let own = machine.applied();
         if own.is_some() {
-            options.apply_ahead_bytes_max = 0;
+            config.apply_ahead_bytes_max = 0;
         }
-        let placement = Placement::of(&machine, options.apply_on, options.heartbeat);
+        let placement = Placement::of(&machine, config.apply_on, config.heartbeat);
         let begins = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
-        let mut applier =
-            Applier::new(machine, begins.clone()).comparing_every(options.compare_every_entries);
+        let mut applier = Applier::new(machine, begins.clone()).comparing_every(config.compare_every_entries);
         let fallback = FallbackRuntime::at_start(&runtime);
         let snapshot = restore_newest(&mut applier, &*snapshots, node, &fallback)?;
         let start = ReplicaSetup {
@@ -286,19 +290,28 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
             snapshot,
             now: clock.now(),
             seed,
-            config: options.clone(),
+            config: config.clone(),
             is_hosted: group.is_some_and(|group| group != 0),
             engine: engine.map_or_else(E::Options::default, |options| *options),
         };
         let mut replica = Replica::<E, _, _>::new(start, recovered)?;
-        check_own(node, own, replica.standing().last)?;
+        check_persisted_index(node, own, replica.standing().last)?;
         replica.attach(&mut applier, snapshots.is_available())?;
         save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
         transport.attach(&identity)?;
         replica.advertise(transport.advertised_address());
-        let parts =
-            Parts { replica, applier, snapshots, storage, transport, clock, options, placement, proofreads };
-        parts.start(hosting, &runtime)
+        let parts = Parts {
+            replica,
+            applier,
+            snapshots,
+            storage,
+            transport,
+            clock,
+            config,
+            placement,
+            verifies_snapshots,
+        };
+        parts.start(group_setup, &runtime)
     }
 }
 
@@ -306,7 +319,7 @@ const NAME_ONE: &str = "which engine that is depends on the features that the pr
                         with `.engine::<E>()`, the same on all members";
 
 /// Fails if a state machine that persists its own state is ahead of the log.
-pub(crate) fn check_own(node: NodeId, own: Option<Index>, last: Index) -> Result<(), StartError> {
+pub(crate) fn check_persisted_index(node: NodeId, own: Option<Index>, last: Index) -> Result<(), StartError> {
     let Some(own) = own.filter(|own| *own > last) else { return Ok(()) };
     let problem = format!(
         "the state machine says that it holds everything up to entry {own}, but the log ends at {last}: one of the two is another's, or was lost; give both an empty folder, and add the node again"

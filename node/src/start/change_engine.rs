@@ -7,7 +7,7 @@ use consensus_api::{
     Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError, StoreId, WriteSeq,
 };
 
-use crate::worker::block_on::{beside, block_on};
+use crate::worker::block_on::{block_on, run_on_thread};
 
 /// Initializes the log `new` for the engine `New`, from the newest snapshot in the log `old` of the engine `Old`. Each log is paired with
 /// the ID of its node. The old log is only read. Returns the snapshot's last index.
@@ -24,26 +24,26 @@ pub async fn change_engine<Old: Engine, New: Engine>(
     new: (NodeId, impl LogStorage),
 ) -> Result<Index, StartError> {
     let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName { name: cluster.to_owned() })?;
-    let ((exporter, old), (node, new)) = (old, new);
-    let moved = beside(move || block_on(copy::<Old, New>(cluster, exporter, old, node, new))).await;
+    let ((old_node, old), (node, new)) = (old, new);
+    let moved = run_on_thread(move || block_on(copy::<Old, New>(cluster, old_node, old, node, new))).await;
     moved.map_err(|failure| refuse(node, failure.0))?
 }
 
 /// Copies the snapshot. Runs on its own thread, because opening and closing a log block.
 async fn copy<Old: Engine, New: Engine>(
     cluster: ClusterName,
-    exporter: NodeId,
+    old_node: NodeId,
     mut old: impl LogStorage,
     node: NodeId,
     mut new: impl LogStorage,
 ) -> Result<Index, StartError> {
     let refuse = |node, problem: &str| refuse(node, problem.to_owned());
-    old.attach(&identity(&cluster, exporter, Old::NAME))?;
+    old.attach(&identity(&cluster, old_node, Old::NAME))?;
     let Some(snapshot) = old.snapshots().latest().await? else {
-        return Err(refuse(exporter, "it holds no snapshot to take along; run it until it has taken one"));
+        return Err(refuse(old_node, "it holds no snapshot to take along; run it until it has taken one"));
     };
-    let membership = stay(snapshot.mark())
-        .ok_or_else(|| refuse(exporter, "a change of members is under way; let it end first"))?;
+    let membership = members_without_stores(snapshot.mark())
+        .ok_or_else(|| refuse(old_node, "a change of members is under way; let it end first"))?;
     attach_empty::<New>(&cluster, node, &mut new).await?;
     // Generation zero is below every generation of the new engine.
     let mark = SnapshotMark { index: snapshot.mark().index, generation: Generation::ZERO, membership };
@@ -85,7 +85,7 @@ pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
 
 /// Returns the snapshot's members and addresses without their store IDs, because the stores are new. Returns `None` during a membership
 /// change.
-fn stay(mark: &SnapshotMark) -> Option<Membership> {
+fn members_without_stores(mark: &SnapshotMark) -> Option<Membership> {
     let old = &mark.membership;
     let is_over = !old.is_joint() || old.effective_from().is_some_and(|first| first <= mark.index.next());
     let old = old.clone().without_outgoing();

@@ -8,8 +8,8 @@ use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageEr
 use crate::handle::Node;
 use crate::host::Host;
 use crate::host::bundle::OVERHEAD_BYTES;
-use crate::host::group_setup::Hosting;
-use crate::host::group_transport::Claim;
+use crate::host::group_setup::GroupSetup;
+use crate::host::group_transport::GroupRegistration;
 use crate::host::mailbox::Mailbox;
 use crate::lock::lock;
 use crate::start::builder::{Builder, check_members};
@@ -29,7 +29,7 @@ impl<D, E> Host<D, E> {
         machine: S,
     ) -> GroupBuilder<S, D, E> {
         let members = members.into_iter().map(Into::into).collect();
-        let config = self.shared.group_config.clone();
+        let config = self.inner.group_config.clone();
         GroupBuilder {
             host: self.clone(),
             group: group.into(),
@@ -89,27 +89,32 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         E: Choice,
     {
         let Self { host, group, members, machine, config, engine_options, joins } = self;
-        let (shared, node) = (&host.shared, host.id());
-        let exchange = &shared.state.exchange;
-        if config.timing() != exchange.settings.timing {
+        let (inner, node) = (&host.inner, host.id());
+        let shared = &inner.state.shared;
+        if config.timing() != shared.settings.timing {
             let problem = "or an election timeout differs from the host's; all groups share its pulses, so set them with `group_config`, and here alike";
             return Err(StartError::Options { field: "heartbeat", problem });
         }
         // Validate before the group's log is created.
-        config.check_with_transport(exchange.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
+        config.check_with_transport(shared.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
         if !joins {
             check_members(node, &members)?;
         }
-        let claim = Claim::new(exchange, group, Mailbox::of_a_replica())
+        let registration = GroupRegistration::new(shared, group, Mailbox::for_replica())
             .map_err(|problem| StartError::Group { group, problem })?;
-        let log = lock(&shared.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
-        let post = claim.0.clone();
-        let seed = shared.simulation.as_ref().map(|random| lock(random).roll());
-        let hosting = Hosting { claim, interned: shared.interned.clone(), simulation_seed: seed };
-        let builder = Builder::<S, D, D, _, _>::new(shared.cluster.to_string(), node, members, machine);
-        let builder =
-            builder.storage(log).transport(post).engine::<E>().config(config).hosted(hosting, engine_options);
-        let _within = shared.runtime.enter();
+        let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
+        let transport = registration.0.clone();
+        let seed = inner.simulation.as_ref().map(|random| lock(random).roll());
+        let group_setup =
+            GroupSetup { registration, interned: inner.interned.clone(), simulation_seed: seed };
+        let builder = Builder::<S, D, D, _, _>::new(inner.cluster.to_string(), node, members, machine);
+        let builder = builder
+            .storage(log)
+            .transport(transport)
+            .engine::<E>()
+            .config(config)
+            .hosted(group_setup, engine_options);
+        let _guard = inner.runtime.enter();
         if joins { builder.join() } else { builder }.start().map_err(|error| error.in_group(group))
     }
 }

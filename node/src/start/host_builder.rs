@@ -16,10 +16,10 @@ use crate::handle::host_budget::HostBudget;
 use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::config::HostConfig;
 use crate::host::host_state::HostState;
-use crate::host::shared::{Counts, Exchange, Peers, Settings};
+use crate::host::shared::{Counts, HostShared, Peers, Settings};
 use crate::host::storage::{AnyStorage, Erased};
 use crate::host::task::Task;
-use crate::host::{Host, Shared};
+use crate::host::{Host, HostInner};
 use crate::start::builder::{NoStorage, NoTransport, draw};
 use crate::start::choice::Choice;
 use crate::system_clock::SystemClock;
@@ -39,7 +39,7 @@ impl<D> Host<D, D> {
         node: impl Into<NodeId>,
     ) -> HostBuilder<D, D, NoStorage, NoTransport> {
         let (config, group_config) = (HostConfig::default(), NodeConfig::default());
-        let given = Given {
+        let setup = HostSetup {
             cluster: cluster.into(),
             node: node.into(),
             clock: None,
@@ -47,20 +47,20 @@ impl<D> Host<D, D> {
             group_config,
             simulation_seed: None,
         };
-        HostBuilder { given, storage: NoStorage, transport: NoTransport, engines: PhantomData }
+        HostBuilder { setup, storage: NoStorage, transport: NoTransport, engines: PhantomData }
     }
 }
 
 /// Configures and starts a host. See [`Host::builder`].
 pub struct HostBuilder<D, E, G, T> {
-    given: Given,
+    setup: HostSetup,
     storage: G,
     transport: T,
     engines: PhantomData<fn() -> (D, E)>,
 }
 
 /// The settings of a [`HostBuilder`] that do not depend on its type parameters.
-struct Given {
+struct HostSetup {
     cluster: String,
     node: NodeId,
     clock: Option<Arc<dyn Clock>>,
@@ -73,20 +73,20 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
     /// Sets the storage for the logs of all groups.
     #[must_use]
     pub fn storage<G2>(self, storage: G2) -> HostBuilder<D, E, G2, T> {
-        HostBuilder { given: self.given, storage, transport: self.transport, engines: PhantomData }
+        HostBuilder { setup: self.setup, storage, transport: self.transport, engines: PhantomData }
     }
 
     /// Sets the transport to the other hosts. Any transport works, because the host multiplexes the groups.
     #[must_use]
     pub fn transport<T2>(self, transport: T2) -> HostBuilder<D, E, G, T2> {
-        HostBuilder { given: self.given, storage: self.storage, transport, engines: PhantomData }
+        HostBuilder { setup: self.setup, storage: self.storage, transport, engines: PhantomData }
     }
 
     /// Selects the engine of all groups, instead of the default engine.
     #[must_use]
     pub fn engine<E2>(self) -> HostBuilder<D, E2, G, T> {
         HostBuilder {
-            given: self.given,
+            setup: self.setup,
             storage: self.storage,
             transport: self.transport,
             engines: PhantomData,
@@ -96,21 +96,21 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
     /// Sets the clock. The default is [`SystemClock`].
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
-        self.given.clock = Some(Arc::new(clock));
+        self.setup.clock = Some(Arc::new(clock));
         self
     }
 
     /// Sets the options of the host.
     #[must_use]
     pub const fn config(mut self, config: HostConfig) -> Self {
-        self.given.config = config;
+        self.setup.config = config;
         self
     }
 
     /// Sets the default options of the groups. The heartbeat and the election timeouts apply to all groups.
     #[must_use]
     pub fn group_config(mut self, config: NodeConfig) -> Self {
-        self.given.group_config = config;
+        self.setup.group_config = config;
         self
     }
 
@@ -119,7 +119,7 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
     #[doc(hidden)]
     #[must_use]
     pub const fn simulated(mut self, seed: u64) -> Self {
-        self.given.simulation_seed = Some(seed);
+        self.setup.simulation_seed = Some(seed);
         self
     }
 
@@ -137,19 +137,19 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
             "is a choice that cannot tell its engine before a node starts; name one with `.engine::<E>()`";
         let engine = E::name(self.storage.engine()?.as_deref())
             .ok_or(StartError::Options { field: "engine", problem })?;
-        let shared =
-            start(self.given, engine, Box::new(Erased((self.storage, engine))), Box::new(self.transport))?;
-        Ok(Host { shared: Arc::new(shared), engines: PhantomData })
+        let inner =
+            start(self.setup, engine, Box::new(Erased((self.storage, engine))), Box::new(self.transport))?;
+        Ok(Host { inner: Arc::new(inner), engines: PhantomData })
     }
 }
 
 fn start(
-    given: Given,
+    setup: HostSetup,
     engine: consensus_api::EngineName,
     mut storage: AnyStorage,
     mut transport: Box<dyn Transport>,
-) -> Result<Shared, StartError> {
-    let Given { cluster, node, clock, config, group_config, simulation_seed } = given;
+) -> Result<HostInner, StartError> {
+    let HostSetup { cluster, node, clock, config, group_config, simulation_seed } = setup;
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
     let (options, frame_bytes_max) = (&group_config, transport.frame_bytes_max());
     config.check()?;
@@ -164,20 +164,20 @@ fn start(
         incarnation: Incarnation(random.roll()),
     };
     let span = tracing::info_span!(parent: None, "host", id = node.0, cluster = %identity.cluster);
-    let _within = span.enter();
+    let _guard = span.enter();
     let recovered = storage.attach(&identity)?;
     identity.store = recovered.store;
     transport.attach(&identity)?;
 
     let timing = options.timing();
-    let rests = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
-    let rest_after = rests.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
+    let quiesces = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
+    let quiesce_after = quiesces.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
     let HostConfig { cache_bytes_max, apply_bytes_max, .. } = config;
     let is_substitute = recovered.is_substitute;
     let settings = Settings {
         node,
         timing,
-        rest_after,
+        quiesce_after,
         frame_bytes_max,
         cache_bytes_max,
         apply_bytes_max,
@@ -187,7 +187,7 @@ fn start(
     let pool =
         |name, threads| Pool::new(name, if simulation_seed.is_some() { 0 } else { threads }, runtime.clone());
     let machines = pool("quorate-apply", if config.threads == 0 { cores } else { config.threads });
-    let exchange = Arc::new(Exchange {
+    let shared = Arc::new(HostShared {
         settings,
         clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
         pools: Arc::new(Pools { machines, snapshots: pool("quorate-snapshot", SNAPSHOT_THREADS) }),
@@ -199,12 +199,12 @@ fn start(
         peers: Mutex::new(Peers::new(settings, Prng(random.roll()))),
         transport: Mutex::new(Some(transport)),
     });
-    let state = Arc::new(HostState::new(exchange, storage));
-    recovered.notes.iter().for_each(|note| state.note(note));
+    let state = Arc::new(HostState::new(shared, storage));
+    recovered.notes.iter().for_each(|warning| state.warn(warning));
     let (running, ended) = watch::channel(());
     runtime.spawn(Task::new(state.clone(), running).run().instrument(span.clone()));
     let simulation = simulation_seed.map(|_| Mutex::new(random));
-    Ok(Shared {
+    Ok(HostInner {
         cluster: identity.cluster,
         state,
         group_config,
@@ -217,7 +217,7 @@ fn start(
 
 impl<D, E, G, T> fmt::Debug for HostBuilder<D, E, G, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Given { cluster, node, .. } = &self.given;
+        let HostSetup { cluster, node, .. } = &self.setup;
         f.debug_struct("HostBuilder").field("cluster", cluster).field("node", node).finish_non_exhaustive()
     }
 }

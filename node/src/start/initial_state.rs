@@ -4,7 +4,7 @@ use consensus_api::{Engine, Failure, NodeId, SnapshotMark, SnapshotStorage, Star
 use tokio::sync::watch;
 
 use crate::worker::fallback_runtime::FallbackRuntime;
-use crate::worker::{restore, write_out};
+use crate::worker::{restore, write_snapshot};
 use replica::Applier;
 use replica::{ApplyWork, Replica};
 
@@ -19,14 +19,15 @@ pub(super) fn save_initial_state<S: StateMachine, E: Engine, P, R>(
     if !replica.is_saving_initial_state() {
         return Ok(());
     }
-    for work in std::mem::take(&mut replica.work().apply) {
+    for work in std::mem::take(&mut replica.direct_outputs().apply) {
         if let ApplyWork::Bootstrapped(members) = work {
             applier.bootstrapped(members);
         }
     }
     let (_owner, owned) = watch::channel(());
-    let saved =
-        applier.snapshot().and_then(|point| Ok(fallback.within(|| write_out(point, snapshots, owned))??));
+    let saved = applier
+        .snapshot()
+        .and_then(|point| Ok(fallback.within(|| write_snapshot(point, snapshots, owned))??));
     replica.snapshot_taken(replica.now(), saved.map_err(|failure| failure.0));
     let node = replica.identity().node;
     replica.stopped().map_or(Ok(()), |cause| Err(StartError::Log { node, problem: cause.to_owned() }))
@@ -39,8 +40,8 @@ pub(super) fn restore_newest<S: StateMachine>(
     node: NodeId,
     fallback: &FallbackRuntime,
 ) -> Result<Option<SnapshotMark>, StartError> {
-    let unanswered = |failure: Failure| StartError::Log { node, problem: failure.0 };
-    let Some(newest) = fallback.wait(|| snapshots.latest()).map_err(unanswered)?? else { return Ok(None) };
+    let timed_out = |failure: Failure| StartError::Log { node, problem: failure.0 };
+    let Some(newest) = fallback.wait(|| snapshots.latest()).map_err(timed_out)?? else { return Ok(None) };
     let mark = newest.mark().clone();
     let problem = |failure: Failure| StartError::Log {
         node,

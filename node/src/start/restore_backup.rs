@@ -18,7 +18,7 @@ use crate::backup::{BackupError, BackupInfo};
 use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_with, refuse};
 use crate::start::unsafe_recovery::{NewCluster, name_of};
-use crate::worker::block_on::{Owner, beside, block_on, block_on_owned};
+use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 use replica::Applier;
 use replica::ClusterVersion;
 
@@ -76,7 +76,7 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
         block_on(begin_with(&mut new, mark))?;
         Ok(machine)
     };
-    beside(restore).await.map_err(|failure| refuse(node, failure.0))?
+    run_on_thread(restore).await.map_err(|failure| refuse(node, failure.0))?
 }
 
 /// Checks that the backup belongs to `cluster`, and that `machine` can restore it.

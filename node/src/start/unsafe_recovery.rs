@@ -18,9 +18,9 @@ use consensus_api::{
 };
 use tokio::sync::watch;
 
-use crate::start::builder::{check_members, check_own};
+use crate::start::builder::{check_members, check_persisted_index};
 use crate::start::change_engine::{attach_empty, begin_with, identity, refuse};
-use crate::worker::block_on::{WriteSnapshot, beside, block_on};
+use crate::worker::block_on::{WriteSnapshot, block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::restore;
 use replica::Applier;
@@ -65,7 +65,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
     /// [`StartError`] if the log belongs to another node or is damaged, or if its snapshot is missing.
     pub async fn open(cluster: &str, node: impl Into<NodeId>, log: L) -> Result<Self, StartError> {
         let (node, name) = (node.into(), name_of(cluster)?);
-        beside(move || block_on(Self::read(name, node, log)))
+        run_on_thread(move || block_on(Self::read(name, node, log)))
             .await
             .map_err(|failure| refuse(node, failure.0))?
     }
@@ -74,27 +74,27 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         let mut recovered = log.attach(&identity(&name, node, E::NAME))?;
         let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
         let snapshot = log.snapshots().latest().await?.map(|newest| newest.mark().clone());
-        let outline = &recovered.outline;
+        let summary = &recovered.outline;
         let covered = snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
-        let marked = outline.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
-        if covered < marked.max(outline.compacted) {
-            let continues = marked.max(outline.compacted);
+        let marked = summary.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
+        if covered < marked.max(summary.compacted) {
+            let continues = marked.max(summary.compacted);
             let problem = format!(
                 "it continues a snapshot of entry {continues}, but the newest there is of {covered}; restore the snapshot \
                  file, or take another survivor"
             );
             return Err(refuse(node, problem));
         }
-        let (last, generation) = end::<E>(outline, snapshot.as_ref());
-        let in_log = outline.memberships().iter().rev().find(|entry| entry.index <= last);
+        let (last, generation) = end::<E>(summary, snapshot.as_ref());
+        let in_log = summary.memberships().iter().rev().find(|entry| entry.index <= last);
         let in_log =
             in_log.filter(|entry| entry.index > covered).map(|entry| Membership::decode(&entry.body));
-        let in_mark = snapshot.as_ref().or(outline.snapshot.as_ref()).map(|mark| &mark.membership);
+        let in_mark = snapshot.as_ref().or(summary.snapshot.as_ref()).map(|mark| &mark.membership);
         let membership = match in_log {
             Some(membership) => membership.map_err(|error| refuse(node, error.to_string()))?,
             None => in_mark.cloned().unwrap_or_default(),
         };
-        let committed = outline.watermark.min(last).max(covered);
+        let committed = summary.watermark.min(last).max(covered);
         let (store, engine) = (recovered.store, PhantomData);
         Ok(Self {
             log,
@@ -161,38 +161,27 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         self.check(new_cluster, loss_accepted_of)?;
         let initial_members =
             check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
-        let (name, held) = (name_of(&new_cluster.name)?, self.held());
+        let (name, survivor_log) = (name_of(&new_cluster.name)?, self.survivor_log());
         // Generation zero is below every generation of the new cluster.
         let mark =
             SnapshotMark { index: self.last, generation: Generation::ZERO, membership: initial_members };
-        let found = move || {
+        let bootstrap = move || {
             block_on(attach_empty::<E>(&name, node, &mut new))?;
-            let mut applier = held.state(machine)?;
-            let point = applier.snapshot().map_err(|failure| refuse(held.node, failure.0))?;
+            let mut applier = survivor_log.state(machine)?;
+            let point = applier.snapshot().map_err(|failure| refuse(survivor_log.node, failure.0))?;
             let (_owner, owned) = watch::channel(());
             let mut copy = WriteSnapshot::new(block_on(new.snapshots().begin(&mark))?, owned);
             point.write_to(&mut copy).map_err(|error| refuse(node, format!("its snapshot: {error}")))?;
             copy.finish()?;
-            applier.leave_cluster().map_err(|failure| refuse(held.node, failure.0))?;
+            applier.leave_cluster().map_err(|failure| refuse(survivor_log.node, failure.0))?;
             block_on(begin_with(&mut new, mark))?;
             Ok(applier.into_machine())
         };
-        beside(found).await.map_err(|failure| refuse(node, failure.0))?
+        run_on_thread(bootstrap).await.map_err(|failure| refuse(node, failure.0))?
     }
 
-    #[deprecated(note = "it is called `unsafe_bootstrap`")]
-    pub async fn unsafely_found<S: StateMachine>(
-        &self,
-        new_cluster: &NewCluster,
-        to: (NodeId, impl LogStorage),
-        loss_accepted_of: StoreId,
-        machine: S,
-    ) -> Result<S, StartError> {
-        self.unsafe_bootstrap(new_cluster, to, loss_accepted_of, machine).await
-    }
-
-    fn held(&self) -> Held<L::Reader> {
-        Held {
+    fn survivor_log(&self) -> SurvivorLog<L::Reader> {
+        SurvivorLog {
             node: self.node,
             origin: self.origin.clone(),
             last: self.last,
@@ -227,7 +216,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 }
 
 /// The content of a survivor's log, in a form that can move to another thread.
-struct Held<R> {
+struct SurvivorLog<R> {
     node: NodeId,
     origin: SharedOrigin,
     last: Index,
@@ -237,11 +226,11 @@ struct Held<R> {
     reader: R,
 }
 
-impl<R: LogReader> Held<R> {
+impl<R: LogReader> SurvivorLog<R> {
     /// Restores the snapshot and replays the log up to the last entry. Blocks.
     fn state<S: StateMachine>(&self, machine: S) -> Result<Applier<S>, StartError> {
         let problem = |failure: Failure| refuse(self.node, failure.0);
-        check_own(self.node, machine.applied(), self.last)?;
+        check_persisted_index(self.node, machine.applied(), self.last)?;
         let mut applier = Applier::new(machine, self.membership.clone());
         // The IDs of the sessions in the log depend on the origin.
         applier.share_origin(&self.origin).map_err(problem)?;
@@ -264,14 +253,14 @@ impl<R: LogReader> Held<R> {
 }
 
 /// Returns the index and the generation of the last entry after the snapshot and before the first gap.
-fn end<E: Engine>(outline: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Index, Generation) {
+fn end<E: Engine>(summary: &LogSummary, snapshot: Option<&SnapshotMark>) -> (Index, Generation) {
     let mark = snapshot.cloned().unwrap_or_default();
     // If the node stopped before its log was adapted to a newer snapshot, entries of a divergent history may follow. Ignore them.
     let continues = E::CAPABILITIES.holes
         || mark.index == Index::ZERO
-        || outline.generation_at(mark.index) == Some(mark.generation);
-    let last = if continues { outline.first_hole(mark.index.next()).prev() } else { mark.index };
-    (last, outline.generation_at(last).unwrap_or(mark.generation))
+        || summary.generation_at(mark.index) == Some(mark.generation);
+    let last = if continues { summary.first_hole(mark.index.next()).prev() } else { mark.index };
+    (last, summary.generation_at(last).unwrap_or(mark.generation))
 }
 
 pub(crate) fn name_of(cluster: &str) -> Result<ClusterName, StartError> {

@@ -54,13 +54,13 @@ pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Optio
 ///
 /// # Errors
 /// [`Failure`] if the work panics, or if the thread cannot be spawned.
-pub(crate) async fn beside<T: Send + 'static>(
+pub(crate) async fn run_on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Failure> {
     let (sender, done) = oneshot::channel();
     let runtime = Handle::try_current().ok();
     let work = move || {
-        let _within = runtime.as_ref().map(Handle::enter);
+        let _guard = runtime.as_ref().map(Handle::enter);
         // The caller may have stopped waiting.
         let _ = sender.send(caught(work));
     };

@@ -45,16 +45,17 @@ impl FallbackRuntime {
     ///
     /// # Errors
     /// [`Failure`] if the storage does not respond within the timeout.
-    pub(crate) fn wait<F: Future>(&self, ask: impl Fn() -> F) -> Result<F::Output, Failure> {
+    pub(crate) fn wait<F: Future>(&self, operation: impl Fn() -> F) -> Result<F::Output, Failure> {
         if !self.is_needed {
-            return Ok(block_on(ask()));
+            return Ok(block_on(operation()));
         }
         if self.started.get().is_none()
-            && let Some(answer) = block_on_timeout(ask(), TIMEOUT)
+            && let Some(output) = block_on_timeout(operation(), TIMEOUT)
         {
-            return Ok(answer);
+            return Ok(output);
         }
-        self.within(|| block_on_timeout(ask(), TIMEOUT_MAX))?.ok_or_else(|| Failure(NEVER.to_owned()))
+        self.within(|| block_on_timeout(operation(), TIMEOUT_MAX))?
+            .ok_or_else(|| Failure(STORAGE_TIMED_OUT.to_owned()))
     }
 
     /// Runs `work`, which blocks on the storage and cannot be repeated, in the context of the fallback runtime.
@@ -73,12 +74,12 @@ impl FallbackRuntime {
                 Started::new().map_err(|error| Failure(format!("there is no runtime for it: {error}")));
             let _ = self.started.set(started?);
         }
-        let _within = self.started.get().map(|started| started.runtime.enter());
+        let _guard = self.started.get().map(|started| started.runtime.enter());
         Ok(work())
     }
 }
 
-const NEVER: &str = "the snapshot storage did not answer within five minutes; if it waits for a task of the runtime whose only \
+const STORAGE_TIMED_OUT: &str = "the snapshot storage did not answer within five minutes; if it waits for a task of the runtime whose only \
                      thread starts this node, start the node on a runtime of several threads";
 
 impl Started {

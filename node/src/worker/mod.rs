@@ -18,13 +18,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
 
-use crate::handle::permit::Share;
+use crate::handle::permit::Permit;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
 use crate::worker::pool::Pool;
-use crate::worker::responder::Answers;
+use crate::worker::responder::Responder;
 use replica::ApplyWork;
 use replica::ClusterVersion;
 use replica::caught;
@@ -69,7 +69,7 @@ pub(crate) struct Worker<S: StateMachine> {
     /// The last version that was reported.
     version: ClusterVersion,
     /// Whether snapshots of any size are verified.
-    proofreads: bool,
+    verifies_snapshots: bool,
     pub(crate) placement: Placement,
     /// The host's threads that write snapshots. `None` for a node without a host.
     writers: Option<Arc<Pool>>,
@@ -82,7 +82,7 @@ pub(crate) struct WorkerSetup<S> {
     pub(crate) snapshots: Arc<dyn SnapshotStorage>,
     pub(crate) runtime: Handle,
     pub(crate) placement: Placement,
-    pub(crate) proofreads: bool,
+    pub(crate) verifies_snapshots: bool,
 }
 
 impl<S: StateMachine> Worker<S> {
@@ -92,7 +92,7 @@ impl<S: StateMachine> Worker<S> {
         feedback: UnboundedSender<Feedback>,
         writers: Option<Arc<Pool>>,
     ) -> (Self, watch::Sender<()>) {
-        let WorkerSetup { applier, snapshots, runtime, placement, proofreads } = setup;
+        let WorkerSetup { applier, snapshots, runtime, placement, verifies_snapshots } = setup;
         let (hold, owner) = watch::channel(());
         let (version, writing, failed) = (applier.cluster_version(), None, false);
         let worker = Self {
@@ -103,7 +103,7 @@ impl<S: StateMachine> Worker<S> {
             owner,
             writing,
             version,
-            proofreads,
+            verifies_snapshots,
             placement,
             writers,
             failed,
@@ -119,7 +119,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Executes `work`, and appends the reports to `feedback`.
-    pub(crate) fn carry_out(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) {
+    pub(crate) fn execute(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) {
         match work {
             Work::Apply(works) => self.apply_all(works.into_iter(), feedback),
             Work::Read(reads) => self.read_all(reads.into_iter()),
@@ -173,7 +173,7 @@ impl<S: StateMachine> Worker<S> {
         match work {
             ApplyWork::Entry { entry, mut tickets } => {
                 // Release the budget before responding, because the client may send its next request at once.
-                drop(Share::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.share)));
+                drop(Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit)));
                 if entry.index <= self.applier.applied() {
                     // The restored snapshot was newer than the requested snapshot, and includes this entry.
                     return Ok(());
@@ -181,8 +181,8 @@ impl<S: StateMachine> Worker<S> {
                 if tickets.as_mut_slice().is_empty() {
                     return self.applier.apply(&entry, drop);
                 }
-                let mut answers = Answers::new(entry.index, tickets);
-                self.applier.apply(&entry, |reply| answers.give(reply))
+                let mut responder = Responder::new(entry.index, tickets);
+                self.applier.apply(&entry, |reply| responder.respond(reply))
             }
             ApplyWork::Bootstrapped(members) => {
                 self.applier.bootstrapped(members);
@@ -203,7 +203,7 @@ impl<S: StateMachine> Worker<S> {
     /// Takes a snapshot here, and writes it on another thread.
     fn take_snapshot(&mut self) {
         let point = match self.applier.snapshot() {
-            Ok(point) if self.proofreads => point.proofread_any_size(),
+            Ok(point) if self.verifies_snapshots => point.verify_any_size(),
             Ok(point) => point,
             Err(failure) => return self.report(Feedback::SnapshotTaken(Err(failure.0))),
         };
@@ -212,13 +212,13 @@ impl<S: StateMachine> Worker<S> {
         let (ends, writing) = oneshot::channel::<()>();
         let span = Span::current();
         let write = move || {
-            let _of_the_node = span.entered();
-            let _within = runtime.enter();
-            let taken = match write_out(point, &*snapshots, owner) {
+            let _span = span.entered();
+            let _guard = runtime.enter();
+            let taken = match write_snapshot(point, &*snapshots, owner) {
                 Ok(mark) => Feedback::SnapshotTaken(Ok(mark)),
                 // The log keeps growing until a later attempt succeeds.
-                Err(Unwritten::Refused(cause)) => Feedback::SnapshotTaken(Err(cause)),
-                Err(Unwritten::Panicked(failure)) => Feedback::Failed(failure),
+                Err(SnapshotError::Refused(cause)) => Feedback::SnapshotTaken(Err(cause)),
+                Err(SnapshotError::Panicked(failure)) => Feedback::Failed(failure),
             };
             drop(snapshots);
             // The node may have stopped meanwhile.
@@ -262,32 +262,32 @@ pub(crate) fn restore<S: StateMachine>(
 }
 
 /// The reason why a snapshot was not written.
-pub(crate) enum Unwritten {
+pub(crate) enum SnapshotError {
     /// The state machine or the storage reported an error.
     Refused(String),
     /// The storage panicked.
     Panicked(Failure),
 }
 
-impl From<Unwritten> for Failure {
-    fn from(unwritten: Unwritten) -> Self {
+impl From<SnapshotError> for Failure {
+    fn from(unwritten: SnapshotError) -> Self {
         match unwritten {
-            Unwritten::Refused(cause) => Self(cause),
-            Unwritten::Panicked(failure) => failure,
+            SnapshotError::Refused(cause) => Self(cause),
+            SnapshotError::Panicked(failure) => failure,
         }
     }
 }
 
 /// Writes a snapshot to the storage. Blocks, and fails if `owner` closes first.
-pub(crate) fn write_out<T: Snapshot>(
+pub(crate) fn write_snapshot<T: Snapshot>(
     point: PointInTime<T>,
     snapshots: &dyn SnapshotStorage,
     mut owner: Owner,
-) -> Result<SnapshotMark, Unwritten> {
+) -> Result<SnapshotMark, SnapshotError> {
     let mark = point.mark.clone();
     let panicked =
-        |message: &str| Unwritten::Panicked(Failure(format!("its snapshot storage panicked: {message}")));
-    let refused = |error: StorageError| Unwritten::Refused(error.to_string());
+        |message: &str| SnapshotError::Panicked(Failure(format!("its snapshot storage panicked: {message}")));
+    let refused = |error: StorageError| SnapshotError::Refused(error.to_string());
     let begun = caught(|| wait_for(&mut owner, snapshots.begin(&mark)));
     let mut writer =
         WriteSnapshot::new(begun.map_err(|message| panicked(&message))?.map_err(refused)?, owner);
@@ -295,7 +295,7 @@ pub(crate) fn write_out<T: Snapshot>(
     if let Some(message) = writer.panicked() {
         return Err(panicked(message));
     }
-    written.map_err(|failure| Unwritten::Refused(failure.0))?;
+    written.map_err(|failure| SnapshotError::Refused(failure.0))?;
     caught(|| writer.finish()).map_err(|message| panicked(&message))?.map_err(refused)?;
     Ok(mark)
 }

@@ -14,7 +14,7 @@ use replica::caught;
 /// Idle time after which a thread exits.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of extra threads that are added while all other threads are blocked.
-const RELIEF_MAX: usize = 256;
+const EXTRA_THREADS_MAX: usize = 256;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -33,7 +33,7 @@ pub(crate) struct Pool {
     threads_max: usize,
     runtime: Handle,
     state: Mutex<State>,
-    news: Condvar,
+    job_queued: Condvar,
 }
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ struct State {
 
 impl Pool {
     pub(crate) fn new(name: &'static str, threads_max: usize, runtime: Handle) -> Arc<Self> {
-        Arc::new(Self { name, threads_max, runtime, state: Mutex::default(), news: Condvar::new() })
+        Arc::new(Self { name, threads_max, runtime, state: Mutex::default(), job_queued: Condvar::new() })
     }
 
     /// Queues a job. It runs in the runtime's context and in the current tracing span.
@@ -65,15 +65,15 @@ impl Pool {
         let is_awaited = state.idle > 0;
         drop(state);
         if is_awaited {
-            self.news.notify_one();
+            self.job_queued.notify_one();
         }
     }
 
     /// Adds a thread if no queued job has started since the last call, so that a blocked state machine does not stall the others. Call it
     /// periodically.
-    pub(crate) fn relieve(self: &Arc<Self>) {
+    pub(crate) fn add_thread_if_stuck(self: &Arc<Self>) {
         let mut state = lock(&self.state);
-        if state.is_stuck && state.idle == 0 && state.threads < self.threads_max + RELIEF_MAX {
+        if state.is_stuck && state.idle == 0 && state.threads < self.threads_max + EXTRA_THREADS_MAX {
             self.add_thread(&mut state);
         }
         state.is_stuck = !state.jobs.is_empty();
@@ -82,7 +82,7 @@ impl Pool {
     /// Makes each thread exit as soon as it has no work.
     pub(crate) fn close(&self) {
         lock(&self.state).is_closed = true;
-        self.news.notify_all();
+        self.job_queued.notify_all();
     }
 
     /// Spawns a thread. If that fails, the next job or [`add_thread_if_stuck`](Self::add_thread_if_stuck) tries again.
@@ -93,7 +93,7 @@ impl Pool {
     }
 
     fn serve(&self) {
-        let _within = self.runtime.enter();
+        let _guard = self.runtime.enter();
         let mut state = lock(&self.state);
         loop {
             if let Some(job) = state.jobs.pop_front() {
@@ -109,7 +109,7 @@ impl Pool {
             }
             state.idle += 1;
             let (woken, wait) =
-                self.news.wait_timeout(state, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
+                self.job_queued.wait_timeout(state, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
             state = woken;
             state.idle -= 1;
             if wait.timed_out() && state.jobs.is_empty() {
@@ -138,9 +138,9 @@ mod tests {
         });
         assert_eq!(finished.recv(), Ok("hangs"));
         pool.run(move || done.send("other").unwrap());
-        pool.relieve();
+        pool.add_thread_if_stuck();
         assert_eq!(lock(&pool.state).threads, 1, "it has only just begun to wait");
-        pool.relieve();
+        pool.add_thread_if_stuck();
         assert_eq!(finished.recv(), Ok("other"));
         drop(release);
     }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tracing::Span;
 
 use crate::handle::ticket::ReadTicket;
-use crate::worker::block_on::{beside, block_on};
+use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::pool::Pools;
 use crate::worker::{ApplyWorkOf, Feedback, Work, Worker, WorkerSetup};
 use replica::ApplyOn;
@@ -74,7 +74,7 @@ impl<S: StateMachine> WorkerPort<S> {
     pub(crate) fn place(&mut self) -> io::Result<()> {
         match (mem::replace(&mut self.executor, Executor::Gone), &self.threads) {
             (Executor::Inline(worker), Threads::Own(_)) if worker.placement.on() == ApplyOn::Thread => {
-                return self.send_away(worker).map_err(|(error, _)| error);
+                return self.move_to_thread(worker).map_err(|(error, _)| error);
             }
             (executor, _) => self.executor = executor,
         }
@@ -96,9 +96,9 @@ impl<S: StateMachine> WorkerPort<S> {
             // Send only the snapshot to a thread. From there, each response to a preceding command would have to wake the runtime.
             Executor::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
                 let snapshot = Work::Apply(works.split_off(works.len() - 1));
-                self.apply(works, feedback) && self.hand_over(snapshot, feedback)
+                self.apply(works, feedback) && self.dispatch(snapshot, feedback)
             }
-            _ => self.hand_over(Work::Apply(mem::take(works)), feedback),
+            _ => self.dispatch(Work::Apply(mem::take(works)), feedback),
         }
     }
 
@@ -109,7 +109,7 @@ impl<S: StateMachine> WorkerPort<S> {
                 worker.timed(|worker| worker.read_all(reads.drain(..)));
                 true
             }
-            _ => self.hand_over(Work::Read(mem::take(reads)), feedback),
+            _ => self.dispatch(Work::Read(mem::take(reads)), feedback),
         }
     }
 
@@ -127,31 +127,31 @@ impl<S: StateMachine> WorkerPort<S> {
             (Ok((worker, works)), Threads::Shared(pools))
                 if !works.is_empty() && worker.placement.on() == ApplyOn::Thread =>
             {
-                self.executor = take_turn(pools, worker, works);
+                self.executor = run_on_pool(pools, worker, works);
                 true
             }
             (Ok((worker, works)), _) => {
                 self.executor = Executor::Inline(worker);
-                works.into_iter().all(|work| self.hand_over(work, feedback))
+                works.into_iter().all(|work| self.dispatch(work, feedback))
             }
             (Err(state), _) => state == TryRecvError::Empty,
         }
     }
 
     /// Runs or queues `work`, and first moves the worker to a thread if needed. Returns `false` if the worker is lost.
-    fn hand_over(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) -> bool {
+    fn dispatch(&mut self, work: Work<S>, feedback: &mut Vec<Feedback>) -> bool {
         let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
-        let leaves = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
-        if leaves
+        let moves_to_thread = matches!(&self.executor, Executor::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
+        if moves_to_thread
             && let Threads::Shared(pools) = &self.threads
             && let Executor::Inline(worker) = mem::replace(&mut self.executor, Executor::Gone)
         {
-            self.executor = take_turn(pools, worker, vec![work]);
+            self.executor = run_on_pool(pools, worker, vec![work]);
             return true;
         }
-        if leaves
+        if moves_to_thread
             && let Executor::Inline(worker) = mem::replace(&mut self.executor, Executor::Gone)
-            && let Err((error, worker)) = self.send_away(worker)
+            && let Err((error, worker)) = self.move_to_thread(worker)
         {
             if matches!(&work, Work::Apply(works) if restores(works)) {
                 let cause = format!(
@@ -164,7 +164,7 @@ impl<S: StateMachine> WorkerPort<S> {
             self.executor = Executor::Inline(worker);
         }
         match &mut self.executor {
-            Executor::Inline(worker) => worker.timed(|worker| worker.carry_out(work, feedback)),
+            Executor::Inline(worker) => worker.timed(|worker| worker.execute(work, feedback)),
             Executor::Thread { work: works, .. } => return works.send(work).is_ok(),
             Executor::Pool { waiting, .. } => waiting.push(work),
             Executor::Gone => return false,
@@ -173,15 +173,15 @@ impl<S: StateMachine> WorkerPort<S> {
     }
 
     /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread cannot be spawned.
-    fn send_away(&mut self, worker: Box<Worker<S>>) -> Result<(), (io::Error, Box<Worker<S>>)> {
-        let ((work, works), (home, back)) = (mpsc::channel(), oneshot::channel());
-        let (hand, handed) = mpsc::sync_channel(1);
+    fn move_to_thread(&mut self, worker: Box<Worker<S>>) -> Result<(), (io::Error, Box<Worker<S>>)> {
+        let ((work, works), (return_to, back)) = (mpsc::channel(), oneshot::channel());
+        let (sender, receiver) = mpsc::sync_channel(1);
         let span = Span::current();
         let run = move || {
-            let _of_the_node = span.entered();
+            let _span = span.entered();
             // The worker is missing only if sending it failed.
-            if let Ok(worker) = handed.recv() {
-                run(worker, works, home);
+            if let Ok(worker) = receiver.recv() {
+                run(worker, works, return_to);
             }
         };
         let name =
@@ -189,7 +189,7 @@ impl<S: StateMachine> WorkerPort<S> {
         if let Err(error) = thread::Builder::new().name(name).spawn(run) {
             return Err((error, worker));
         }
-        self.executor = match hand.send(worker) {
+        self.executor = match sender.send(worker) {
             Ok(()) => Executor::Thread { work, back },
             Err(mpsc::SendError(worker)) => Executor::Inline(worker),
         };
@@ -201,7 +201,7 @@ impl<S: StateMachine> WorkerPort<S> {
         while let Executor::Pool { back, waiting } = &mut self.executor {
             let (worker, works) = (back.await.ok()?, mem::take(waiting));
             self.executor = match &self.threads {
-                Threads::Shared(pools) if !works.is_empty() => take_turn(pools, worker, works),
+                Threads::Shared(pools) if !works.is_empty() => run_on_pool(pools, worker, works),
                 _ => Executor::Inline(worker),
             };
         }
@@ -213,10 +213,10 @@ impl<S: StateMachine> WorkerPort<S> {
                 let Returned { mut worker, works } = back.await.ok()?;
                 // The work that arrived too late for the thread must run too, and may be slow.
                 let finish = move || {
-                    works.iter().for_each(|work| worker.carry_out(work, &mut Vec::new()));
+                    works.iter().for_each(|work| worker.execute(work, &mut Vec::new()));
                     worker
                 };
-                beside(finish).await.ok()?
+                run_on_thread(finish).await.ok()?
             }
             Executor::Pool { .. } | Executor::Gone => return None,
         };
@@ -227,14 +227,18 @@ impl<S: StateMachine> WorkerPort<S> {
 }
 
 /// Runs `works` as 1 job on the pool, which then returns the worker.
-fn take_turn<S: StateMachine>(pools: &Pools, mut worker: Box<Worker<S>>, works: Vec<Work<S>>) -> Executor<S> {
-    let (home, back) = oneshot::channel();
+fn run_on_pool<S: StateMachine>(
+    pools: &Pools,
+    mut worker: Box<Worker<S>>,
+    works: Vec<Work<S>>,
+) -> Executor<S> {
+    let (return_to, back) = oneshot::channel();
     pools.machines.run(move || {
         let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
-        let worked = caught(|| works.into_iter().for_each(|work| worker.carry_out(work, &mut feedback)));
+        let worked = caught(|| works.into_iter().for_each(|work| worker.execute(work, &mut feedback)));
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(worked.map_or_else(panicked, |()| worker.progress()));
-        drop(home.send(worker));
+        drop(return_to.send(worker));
         feedback.into_iter().for_each(|it| drop(reports.unbounded_send(it)));
     });
     Executor::Pool { back, waiting: Vec::new() }
@@ -244,15 +248,15 @@ fn take_turn<S: StateMachine>(pools: &Pools, mut worker: Box<Worker<S>>, works: 
 fn run<S: StateMachine>(
     mut worker: Box<Worker<S>>,
     works: mpsc::Receiver<Work<S>>,
-    home: oneshot::Sender<Returned<S>>,
+    return_to: oneshot::Sender<Returned<S>>,
 ) {
     let (reports, runtime, mut feedback) = (worker.feedback.clone(), worker.runtime.clone(), Vec::new());
-    let _within = runtime.enter();
+    let _guard = runtime.enter();
     // The node may have stopped meanwhile.
     let report = |feedback: &mut Vec<_>| feedback.drain(..).for_each(|it| drop(reports.unbounded_send(it)));
     let worked = caught(|| {
         for work in &works {
-            worker.carry_out(work, &mut feedback);
+            worker.execute(work, &mut feedback);
             if worker.placement.on() == ApplyOn::Inline {
                 return true;
             }
@@ -263,14 +267,14 @@ fn run<S: StateMachine>(
     if worked == Ok(true) {
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(worker.progress());
-        drop(home.send(Returned { worker, works }));
+        drop(return_to.send(Returned { worker, works }));
         return report(&mut feedback);
     }
     feedback.extend(worked.err().map(panicked));
     report(&mut feedback);
     block_on(worker.written());
     drop(worker);
-    drop(home);
+    drop(return_to);
 }
 
 /// Returns whether `works` are too slow for the node's task. A snapshot may copy the whole state.

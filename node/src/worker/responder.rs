@@ -7,23 +7,23 @@ use replica::Reply;
 use replica::Tickets;
 
 /// The tickets of an entry, in the order of its commands.
-pub(crate) struct Answers<A> {
+pub(crate) struct Responder<A> {
     index: Index,
     tickets: Tickets<ProposalTicket<A>>,
     /// The ticket of an atomic batch that expects more responses.
     unfinished: Option<ProposalTicket<A>>,
 }
 
-impl<A> Answers<A> {
+impl<A> Responder<A> {
     pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket<A>>) -> Self {
         Self { index, tickets, unfinished: None }
     }
 
     /// Delivers the response to the next command.
     #[inline]
-    pub(crate) fn give(&mut self, reply: Reply<A>) {
+    pub(crate) fn respond(&mut self, reply: Reply<A>) {
         if let Some(ticket) = self.unfinished.take().or_else(|| self.tickets.next().flatten()) {
-            self.unfinished = ticket.answer(self.index, reply);
+            self.unfinished = ticket.respond(self.index, reply);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::message::digest;
 
 /// Compares this replica's state digests with the digests in the log.
 #[derive(Debug)]
-pub(crate) struct Divergence {
+pub(crate) struct DivergenceDetector {
     /// Number of entries between digests. 0 disables digests.
     every: u64,
     /// Allocated with the first digest, because most groups of a host never compute any.
@@ -32,9 +32,9 @@ struct Digests {
 }
 
 /// Number of indexes whose digests are kept. A report that arrives later is not compared.
-const KEPT_MAX: usize = 64;
+const DIGESTS_MAX: usize = 64;
 
-impl Divergence {
+impl DivergenceDetector {
     /// Returns a detector that computes a digest every `every` entries, or never if `every` is 0.
     pub(crate) const fn new(every: u64) -> Self {
         Self { every, digests: None, last_reported: Index::ZERO }
@@ -47,11 +47,11 @@ impl Divergence {
     }
 
     /// Records this replica's digest after entry `index`. `digest` is `None` if the state machine computes no digests.
-    pub(crate) fn computed(&mut self, index: Index, digest: Option<u64>) {
+    pub(crate) fn record_own(&mut self, index: Index, digest: Option<u64>) {
         let Some(digest) = digest else { return };
         let digests = self.digests.get_or_insert_default();
         digests.own.insert(index, digest);
-        if digests.own.len() > KEPT_MAX {
+        if digests.own.len() > DIGESTS_MAX {
             digests.own.pop_first();
         }
         digests.due = Some((index, digest));
@@ -66,7 +66,7 @@ impl Divergence {
     ///
     /// # Errors
     /// [`Failure`] with the index, if a majority agrees on a digest that differs from this replica's.
-    pub(crate) fn reported(&mut self, entry: &Entry, membership: &Membership) -> Result<(), Failure> {
+    pub(crate) fn record_report(&mut self, entry: &Entry, membership: &Membership) -> Result<(), Failure> {
         self.last_reported = entry.index;
         let Ok((index, digest)) = digest::decode(entry.body.clone()) else { return Ok(()) };
         let digests = self.digests.get_or_insert_default();
@@ -74,7 +74,7 @@ impl Divergence {
         reported.insert(entry.proposal.node, digest);
         let same = |node: NodeId| reported.get(&node) == Some(&digest);
         let majority = membership.quorum_holds(same);
-        if digests.reported.len() > KEPT_MAX {
+        if digests.reported.len() > DIGESTS_MAX {
             digests.reported.pop_first();
         }
         match digests.own.get(&index) {
@@ -94,47 +94,52 @@ mod tests {
     use super::*;
     use crate::fixtures::voters;
 
-    fn tell(divergence: &mut Divergence, node: u64, index: u64, digest: u64) -> Result<(), Failure> {
+    fn report(
+        divergence: &mut DivergenceDetector,
+        node: u64,
+        index: u64,
+        digest: u64,
+    ) -> Result<(), Failure> {
         let proposal = ProposalId { node: NodeId(node), ..ProposalId::default() };
         let body = digest::encode(Index(index), digest);
         let entry = Entry::new(EntryKind::Digest, 0, proposal, LogTime::ZERO, body);
-        divergence.reported(&entry, &voters(&[1, 2, 3]))
+        divergence.record_report(&entry, &voters(&[1, 2, 3]))
     }
 
-    fn with_own(index: u64, digest: u64) -> Divergence {
-        let mut divergence = Divergence::new(10);
+    fn with_own(index: u64, digest: u64) -> DivergenceDetector {
+        let mut divergence = DivergenceDetector::new(10);
         assert!(divergence.is_due(Index(index)));
-        divergence.computed(Index(index), Some(digest));
+        divergence.record_own(Index(index), Some(digest));
         assert_eq!(divergence.take_own(), Some((Index(index), digest)));
         divergence
     }
 
     #[test]
     fn only_a_node_that_differs_from_a_majority_is_reported() {
-        let mut odd = with_own(20, 7);
-        assert_eq!(tell(&mut odd, 3, 20, 7), Ok(()));
-        assert_eq!(tell(&mut odd, 1, 20, 5), Ok(()), "one other is no majority");
-        let failure = tell(&mut odd, 2, 20, 5).unwrap_err();
+        let mut diverged = with_own(20, 7);
+        assert_eq!(report(&mut diverged, 3, 20, 7), Ok(()));
+        assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()), "one other is no majority");
+        let failure = report(&mut diverged, 2, 20, 5).unwrap_err();
         assert!(failure.0.contains("after entry 20 differs"), "{failure}");
-        let mut sound = with_own(20, 5);
+        let mut correct = with_own(20, 5);
         for (node, digest) in [(3, 7), (1, 5), (2, 5)] {
-            assert_eq!(tell(&mut sound, node, 20, digest), Ok(()));
+            assert_eq!(report(&mut correct, node, 20, digest), Ok(()));
         }
     }
 
     #[test]
     fn one_node_that_tells_twice_counts_once_and_an_index_of_its_own_is_needed() {
-        let mut odd = with_own(20, 7);
-        assert_eq!(tell(&mut odd, 1, 20, 5), Ok(()));
-        assert_eq!(tell(&mut odd, 1, 20, 5), Ok(()));
-        assert_eq!(tell(&mut odd, 1, 30, 5), Ok(()));
-        assert_eq!(tell(&mut odd, 2, 30, 5), Ok(()), "nothing of its own to compare");
+        let mut diverged = with_own(20, 7);
+        assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
+        assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
+        assert_eq!(report(&mut diverged, 1, 30, 5), Ok(()));
+        assert_eq!(report(&mut diverged, 2, 30, 5), Ok(()), "nothing of its own to compare");
     }
 
     #[test]
     fn a_digest_is_no_reason_for_another() {
-        let mut divergence = Divergence::new(1);
-        divergence.computed(Index(5), Some(7));
+        let mut divergence = DivergenceDetector::new(1);
+        divergence.record_own(Index(5), Some(7));
         let mut entry = Entry::new(
             EntryKind::Digest,
             0,
@@ -143,20 +148,20 @@ mod tests {
             digest::encode(Index(5), 7),
         );
         entry.index = Index(6);
-        divergence.reported(&entry, &voters(&[1])).unwrap();
+        divergence.record_report(&entry, &voters(&[1])).unwrap();
         assert!(!divergence.is_due(Index(6)), "else a cluster at rest would write for ever");
         assert!(divergence.is_due(Index(7)));
     }
 
     #[test]
     fn only_so_many_are_remembered() {
-        let mut divergence = Divergence::new(1);
+        let mut divergence = DivergenceDetector::new(1);
         for index in 1..1000 {
-            divergence.computed(Index(index), Some(1));
-            tell(&mut divergence, 1, index, 1).unwrap();
+            divergence.record_own(Index(index), Some(1));
+            report(&mut divergence, 1, index, 1).unwrap();
         }
         let digests = divergence.digests.unwrap();
-        assert_eq!((digests.own.len(), digests.reported.len()), (KEPT_MAX, KEPT_MAX));
-        assert!(!Divergence::new(0).is_due(Index(0)));
+        assert_eq!((digests.own.len(), digests.reported.len()), (DIGESTS_MAX, DIGESTS_MAX));
+        assert!(!DivergenceDetector::new(0).is_due(Index(0)));
     }
 }

@@ -37,7 +37,7 @@ impl<S: StateMachine> Applier<S> {
             self.accept_origin(*origin)?;
         }
         match (self.cluster_id(), self.machine_cluster) {
-            (Some(log), Some(state)) if log != state && self.own > Some(Index::ZERO) => {
+            (Some(log), Some(state)) if log != state && self.persisted > Some(Index::ZERO) => {
                 Err(Failure(format!(
                     "the state machine's data belongs to cluster ID {state}, and the log belongs to cluster ID {log}; give this node \
                  its own data, or an empty state machine, which the node fills from its snapshot and its log"
@@ -59,7 +59,7 @@ impl<S: StateMachine> Applier<S> {
     #[doc(hidden)]
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
-        self.label_machine()
+        self.store_cluster_id()
     }
 
     /// Adopts the origin of a snapshot. Fails if the node already has another cluster ID.
@@ -80,7 +80,7 @@ impl<S: StateMachine> Applier<S> {
         if !self.version.has_cluster_ids() {
             self.version = self.version_with_origin();
         }
-        if self.own.is_some() && self.origin.get().is_some() { self.label_machine() } else { Ok(()) }
+        if self.persisted.is_some() && self.origin.get().is_some() { self.store_cluster_id() } else { Ok(()) }
     }
 
     /// Returns the agreed version, raised for a cluster that got its ID at its bootstrap. Such a cluster has no agreement entry for cluster
@@ -97,9 +97,9 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Stores the cluster ID in a persistent state machine, unless it is stored already.
-    pub(super) fn label_machine(&mut self) -> Result<(), Failure> {
+    pub(super) fn store_cluster_id(&mut self) -> Result<(), Failure> {
         let id = self.cluster_id();
-        if self.own.is_some() && id != self.machine_cluster {
+        if self.persisted.is_some() && id != self.machine_cluster {
             let machine = &mut self.machine;
             catch_panic(|| machine.set_cluster_id(id))?;
             self.machine_cluster = id;
@@ -128,7 +128,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns whether the state machine has stored this cluster's ID. If so, an earlier start has checked its initial state.
-    pub(crate) fn is_labeled(&self) -> bool {
+    pub(crate) fn has_stored_cluster_id(&self) -> bool {
         self.machine_cluster.is_some() && self.machine_cluster == self.cluster_id()
     }
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use consensus_api::{LogTime, StateMachine};
 
 use crate::applier::sessions::{Limits, Sessions};
-use crate::applier::verification::Proofreading;
+use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
 use crate::snapshot_header::SnapshotHeader;
 
@@ -21,6 +21,6 @@ pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {
 pub fn write_initial_snapshot<S: StateMachine>(machine: &S, out: &mut dyn Write) -> io::Result<()> {
     let version = initial_version(machine);
     SnapshotHeader::new(LogTime::ZERO, version).write_to(out)?;
-    Sessions::new(&Limits::IN_FORCE).store().write_to(LogTime::ZERO, out)?;
-    Proofreading::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
+    Sessions::new(&Limits::CURRENT).store().write_to(LogTime::ZERO, out)?;
+    Verifier::of::<S>(version.machine).write(machine.snapshot_at(version.machine), out)
 }

@@ -20,9 +20,9 @@ use consensus_api::{
     Payload, SessionOp, SnapshotMark, StateMachine,
 };
 
-use crate::applier::divergence::Divergence;
+use crate::applier::divergence::DivergenceDetector;
 pub use crate::applier::point_in_time::PointInTime;
-use crate::applier::sessions::{Limits, Receipt, Sessions};
+use crate::applier::sessions::{Limits, Lookup, Sessions};
 use crate::cluster_version::ClusterVersion;
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
@@ -40,14 +40,14 @@ pub struct Applier<S> {
     membership: Membership,
     time: LogTime,
     sessions: Sessions,
-    divergence: Divergence,
+    divergence: DivergenceDetector,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
     /// The version that this node runs.
-    runs: ClusterVersion,
+    supported_version: ClusterVersion,
     /// The last index that the state machine had persisted at startup, if it persists its own state. Entries up to it are not applied
     /// again.
-    own: Option<Index>,
+    persisted: Option<Index>,
     origin: SharedOrigin,
     /// The cluster ID that the state machine has stored.
     machine_cluster: Option<ClusterId>,
@@ -59,26 +59,26 @@ impl<S: StateMachine> Applier<S> {
     /// Returns an applier with applied index 0.
     pub fn new(machine: S, members: Membership) -> Self {
         Self {
-            own: machine.applied(),
+            persisted: machine.applied(),
             origin: SharedOrigin::default(),
             machine_cluster: machine.cluster_id(),
             stored_digest: [0; 16],
             version: ClusterVersion::default(),
-            runs: ClusterVersion::with_machine(machine.machine_version()),
+            supported_version: ClusterVersion::with_machine(machine.machine_version()),
             machine,
-            divergence: Divergence::new(0),
+            divergence: DivergenceDetector::new(0),
             applied: Index::ZERO,
             generation: Generation::ZERO,
             membership: members,
             time: LogTime::ZERO,
-            sessions: Sessions::new(&Limits::IN_FORCE),
+            sessions: Sessions::new(&Limits::CURRENT),
         }
     }
 
     /// Enables a comparison of state digests with the other replicas every `entries` entries. 0 disables it.
     #[must_use]
     pub fn comparing_every(mut self, entries: u64) -> Self {
-        self.divergence = Divergence::new(entries);
+        self.divergence = DivergenceDetector::new(entries);
         self
     }
 
@@ -123,13 +123,13 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Returns the version that this node runs.
-    pub(crate) const fn runs(&self) -> ClusterVersion {
-        self.runs
+    pub(crate) const fn supported_version(&self) -> ClusterVersion {
+        self.supported_version
     }
 
     /// Returns whether a persistent state machine is ahead of the entries that were replayed since startup.
     pub(crate) fn is_ahead(&self) -> bool {
-        self.own.is_some_and(|own| own > self.applied)
+        self.persisted.is_some_and(|persisted| persisted > self.applied)
     }
 
     /// Applies the next entry, and calls `reply` with the response to each command.
@@ -146,10 +146,10 @@ impl<S: StateMachine> Applier<S> {
         match entry.kind {
             EntryKind::Sessions if ClusterVersion::agreed_in(entry).is_some() => self.agree(entry)?,
             // The state machine has already persisted this entry.
-            _ if self.own.is_some_and(|own| own >= entry.index) => {}
+            _ if self.persisted.is_some_and(|persisted| persisted >= entry.index) => {}
             EntryKind::Commands => self.apply_commands(entry, reply)?,
             EntryKind::Sessions => self.apply_sessions(entry, reply)?,
-            EntryKind::Digest => self.divergence.reported(entry, &self.membership)?,
+            EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
             EntryKind::Membership | EntryKind::Noop => {}
         }
         if entry.kind == EntryKind::Membership {
@@ -160,7 +160,7 @@ impl<S: StateMachine> Applier<S> {
         if self.divergence.is_due(entry.index) && !self.is_ahead() {
             let machine = &self.machine;
             let digest = catch_panic(|| Ok(machine.digest()))?;
-            self.divergence.computed(entry.index, digest);
+            self.divergence.record_own(entry.index, digest);
         }
         Ok(())
     }
@@ -168,12 +168,12 @@ impl<S: StateMachine> Applier<S> {
     /// Applies an agreement entry. Its version takes effect from the next entry on.
     fn agree(&mut self, entry: &Entry) -> Result<(), Failure> {
         let Some(version) = ClusterVersion::agreed_in(entry) else { return Ok(()) };
-        self.runs.check(version, &format!("entry {}", entry.index))?;
+        self.supported_version.check(version, &format!("entry {}", entry.index))?;
         self.version = self.version.highest(version);
         if let Some(id) = ClusterVersion::cluster_id_in(entry) {
             self.origin.get_or_init(|| Origin { id, initial: None });
         }
-        self.label_machine()?;
+        self.store_cluster_id()?;
         self.announce_version()
     }
 
@@ -201,18 +201,18 @@ impl<S: StateMachine> Applier<S> {
             let command = command.map_err(|error| Failure(error.to_string()))?;
             Ok((at, decoded(command)?))
         });
-        let (machine, mut answered) = (&mut self.machine, 0);
+        let (machine, mut responded) = (&mut self.machine, 0);
         let applied = catch_panic(|| {
-            machine.apply_batch(commands, |answer| {
-                answered += 1;
-                reply(Reply::Answer(answer));
+            machine.apply_batch(commands, |response| {
+                responded += 1;
+                reply(Reply::Answer(response));
             })
         });
         applied.map_err(|failure| failed(reached.get(), &failure.0))?;
-        if answered == entry.count {
+        if responded == entry.count {
             return Ok(());
         }
-        let cause = format!("the state machine gave {answered} answers to {} commands", entry.count);
+        let cause = format!("the state machine gave {responded} answers to {} commands", entry.count);
         Err(failed(reached.get(), &cause))
     }
 
@@ -224,8 +224,8 @@ impl<S: StateMachine> Applier<S> {
         for (offset, command) in (0..).zip(entry.commands()) {
             let at = self.at(entry, offset);
             let command = command.map_err(|error| failed(at, &error.to_string()))?;
-            let answer = self.apply_in_session(entry, at, command);
-            reply(Reply::Session(answer.map_err(|failure| failed(at, &failure.0))?));
+            let response = self.apply_in_session(entry, at, command);
+            reply(Reply::Session(response.map_err(|failure| failed(at, &failure.0))?));
         }
         Ok(())
     }
@@ -235,11 +235,11 @@ impl<S: StateMachine> Applier<S> {
     }
 
     /// Applies 1 command of a session, and returns its response.
-    fn carry_out(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
+    fn apply_command(&mut self, at: ApplyContext, command: Bytes) -> Result<S::Response, Failure> {
         let (machine, mut given) = (&mut self.machine, None);
         catch_panic(|| {
             let command = decoded(command)?;
-            machine.apply_batch(std::iter::once(Ok((at, command))), |answer| given = Some(answer))
+            machine.apply_batch(std::iter::once(Ok((at, command))), |response| given = Some(response))
         })?;
         given.ok_or_else(|| Failure("the state machine gave no answer".to_owned()))
     }
@@ -253,7 +253,7 @@ impl<S: StateMachine> Applier<S> {
     ) -> Result<Result<SessionAnswer, Error>, Failure> {
         let op = SessionOp::decode(&mut command).map_err(|error| Failure(error.to_string()))?;
         let (session, sequence, acknowledged) = match op {
-            SessionOp::Open { .. } if self.own.is_some() => {
+            SessionOp::Open { .. } if self.persisted.is_some() => {
                 return Ok(Err(Error::Refused { reason: NO_SESSIONS.to_owned() }));
             }
             SessionOp::Open { idle_max_ms } => {
@@ -268,19 +268,19 @@ impl<S: StateMachine> Applier<S> {
             SessionOp::Command { session, sequence, acknowledged } => (session, sequence, acknowledged),
         };
         Ok(match self.sessions.receive(session, sequence, acknowledged, at.time) {
-            Receipt::New => {
-                let answer = self.carry_out(at, command)?;
-                let bytes = responses::encode(&answer, at);
+            Lookup::New => {
+                let response = self.apply_command(at, command)?;
+                let bytes = responses::encode(&response, at);
                 if !mutated("node/answers-not-remembered") {
-                    self.sessions.remember(session, sequence, bytes.clone());
+                    self.sessions.cache_response(session, sequence, bytes.clone());
                 }
                 Ok(bytes.map_or(SessionAnswer::CarriedOut, SessionAnswer::Answered))
             }
-            Receipt::Repeated(answer) => Ok(SessionAnswer::Answered(answer)),
-            Receipt::CarriedOut => Ok(SessionAnswer::CarriedOut),
-            Receipt::Acknowledged => Err(Error::OutcomeUnknown { reason: ACKNOWLEDGED }),
-            Receipt::Refused(reason) => Err(Error::Refused { reason: reason.to_owned() }),
-            Receipt::Unknown => Err(Error::SessionExpired { session }),
+            Lookup::Repeated(response) => Ok(SessionAnswer::Answered(response)),
+            Lookup::AppliedUncached => Ok(SessionAnswer::CarriedOut),
+            Lookup::Acknowledged => Err(Error::OutcomeUnknown { reason: ACKNOWLEDGED }),
+            Lookup::Refused(reason) => Err(Error::Refused { reason: reason.to_owned() }),
+            Lookup::Unknown => Err(Error::SessionExpired { session }),
         })
     }
 
@@ -302,8 +302,8 @@ impl<S: StateMachine> Applier<S> {
         }
         let state = catch_panic(|| Ok(self.machine.snapshot_at(self.version.machine)))?;
         let header = self.snapshot_header();
-        let proofreading = verification::Proofreading::of::<S>(self.version.machine);
-        Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, proofreading })
+        let verifier = verification::Verifier::of::<S>(self.version.machine);
+        Ok(PointInTime { mark, header, sessions: self.sessions.store(), state, verifier })
     }
 
     /// Restores a snapshot. A persistent state machine that has already reached the snapshot's index keeps its state.
@@ -335,16 +335,16 @@ impl<S: StateMachine> Applier<S> {
         is_own: bool,
     ) -> Result<(), Failure> {
         let SnapshotHeader { time, version, origin, has_sessions } = SnapshotHeader::read_from(from)?;
-        self.runs.check(version, "the snapshot")?;
+        self.supported_version.check(version, "the snapshot")?;
         origin.filter(|_| is_own).map_or(Ok(()), |origin| self.accept_origin(origin))?;
-        let limits = &Limits::IN_FORCE;
+        let limits = &Limits::CURRENT;
         let sessions = if has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
         self.version = version;
-        if self.own.is_none_or(|own| own < mark.index) {
+        if self.persisted.is_none_or(|persisted| persisted < mark.index) {
             let machine = &mut self.machine;
             catch_panic(|| machine.restore_at(version.machine, from))?;
             self.machine_cluster = self.machine.cluster_id();
-            self.label_machine()?;
+            self.store_cluster_id()?;
         }
         self.announce_version()?;
         self.time = time;
@@ -367,14 +367,14 @@ const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its answer";
 
 /// Part of tokio's panic message for code that blocks on a runtime thread.
-const TOKIO_REFUSES_TO_WAIT: &str = "from within a runtime";
+const TOKIO_BLOCKING_PANIC: &str = "from within a runtime";
 const NEEDS_THREAD: &str =
     "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
 
 /// Runs code of the state machine, and converts a panic into a [`Failure`].
 pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     let panicked = |message: String| {
-        let remedy = if message.contains(TOKIO_REFUSES_TO_WAIT) { NEEDS_THREAD } else { "" };
+        let remedy = if message.contains(TOKIO_BLOCKING_PANIC) { NEEDS_THREAD } else { "" };
         Err(Failure(format!("the state machine panicked: {message}{remedy}")))
     };
     caught(work).unwrap_or_else(panicked)

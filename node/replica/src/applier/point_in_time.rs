@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use consensus_api::{Snapshot, SnapshotMark};
 
-use crate::applier::sessions::SessionsStored;
-use crate::applier::verification::Proofreading;
+use crate::applier::sessions::SessionsSnapshot;
+use crate::applier::verification::Verifier;
 use crate::snapshot_header::SnapshotHeader;
 
 /// A snapshot of the state machine and the sessions at one log index, ready to be written.
@@ -14,17 +14,17 @@ pub struct PointInTime<T> {
     /// The last index, its generation and the membership of the snapshot.
     pub mark: SnapshotMark,
     pub(crate) header: SnapshotHeader,
-    pub(crate) sessions: SessionsStored,
+    pub(crate) sessions: SessionsSnapshot,
     pub(crate) state: T,
-    pub(crate) proofreading: Proofreading,
+    pub(crate) verifier: Verifier,
 }
 
 impl<T> PointInTime<T> {
     /// Makes [`write_to`](Self::write_to) verify the snapshot at any size.
     #[doc(hidden)]
     #[must_use]
-    pub fn proofread_any_size(self) -> Self {
-        Self { proofreading: Proofreading { any_size: true, ..self.proofreading }, ..self }
+    pub fn verify_any_size(self) -> Self {
+        Self { verifier: Verifier { any_size: true, ..self.verifier }, ..self }
     }
 }
 
@@ -42,6 +42,6 @@ impl<T: Snapshot> PointInTime<T> {
     pub fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         self.header.write_to(out)?;
         self.sessions.write_to(self.header.time, out)?;
-        self.proofreading.write(self.state, out)
+        self.verifier.write(self.state, out)
     }
 }

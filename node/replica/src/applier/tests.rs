@@ -55,16 +55,16 @@ fn written<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
 #[test]
 fn log_time_is_a_running_maximum_and_survives_a_snapshot() {
     let mut one = applier();
-    let mut answers = Vec::new();
-    one.apply(&entry(1, 50, &[1, 2]), |reply| answers.push(reply)).unwrap();
-    one.apply(&entry(2, 20, &[3]), |reply| answers.push(reply)).unwrap();
-    assert_eq!(answers, [1, 3, 6].map(Reply::Answer));
+    let mut responses = Vec::new();
+    one.apply(&entry(1, 50, &[1, 2]), |reply| responses.push(reply)).unwrap();
+    one.apply(&entry(2, 20, &[3]), |reply| responses.push(reply)).unwrap();
+    assert_eq!(responses, [1, 3, 6].map(Reply::Answer));
     let (mark, bytes) = written(&one);
     let mut two = applier();
     two.restore(mark.clone(), &mut &bytes[..]).unwrap();
     assert_eq!((two.applied(), mark.generation), (Index(2), Generation::new(3, NodeId(1))));
-    two.apply(&entry(3, 10, &[4]), |reply| answers.push(reply)).unwrap();
-    assert_eq!(answers, [1, 3, 6, 10].map(Reply::Answer));
+    two.apply(&entry(3, 10, &[4]), |reply| responses.push(reply)).unwrap();
+    assert_eq!(responses, [1, 3, 6, 10].map(Reply::Answer));
     assert!(two.machine().1.iter().all(|time| *time == 50));
 }
 
@@ -147,12 +147,12 @@ fn a_repeated_command_is_answered_the_same_bytes_also_out_of_a_snapshot_and_neve
 
 /// A balance. A command withdraws its amount, or returns an error if the balance is too low. Command 0 refills the balance.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Purse {
+struct Balance {
     left: u64,
     asked: u64,
 }
 
-impl StateMachine for Purse {
+impl StateMachine for Balance {
     type Command = u64;
     type Response = Result<u64, String>;
 
@@ -168,8 +168,8 @@ impl StateMachine for Purse {
 /// An error response is cached like any other response. The retry would succeed by now, but it is not applied.
 #[test]
 fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_never_carried_out_again() {
-    let purse = || Applier::new(Purse::default(), voters(&[1]));
-    let mut one = purse();
+    let balance = || Applier::new(Balance::default(), voters(&[1]));
+    let mut one = balance();
     replies(&mut one, &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     let session = SessionId { index: Index(1), offset: 0 };
     let command = |sequence| SessionOp::Command { session, sequence, acknowledged: 1 };
@@ -179,7 +179,7 @@ fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_neve
     assert_eq!(error, Ok(Err("it holds less".to_owned())));
 
     let (mark, bytes) = written(&one);
-    let mut two = purse();
+    let mut two = balance();
     two.restore(mark, &mut &bytes[..]).unwrap();
     for applier in [&mut one, &mut two] {
         assert_eq!(replies(applier, &in_session(3, 0, &[(command(1), 7)])), first[..1]);
@@ -199,14 +199,14 @@ fn a_snapshot_from_before_there_were_sessions_is_understood() {
 
 /// A state machine that persists its own state after each entry.
 #[derive(Default)]
-struct Kept {
+struct Persistent {
     upto: Index,
     sum: u64,
     batches: Vec<usize>,
-    forgets_answers: bool,
+    omits_responses: bool,
 }
 
-impl StateMachine for Kept {
+impl StateMachine for Persistent {
     type Command = u64;
     type Response = u64;
     type Snapshot = SerdeSnapshot<u64>;
@@ -225,7 +225,7 @@ impl StateMachine for Kept {
         assert!(index > self.upto, "entry {index} again");
         for (_, add) in &batch {
             self.sum += add;
-            if !self.forgets_answers {
+            if !self.omits_responses {
                 reply(self.sum);
             }
         }
@@ -249,15 +249,15 @@ impl StateMachine for Kept {
 
 #[test]
 fn what_a_state_machine_keeps_itself_is_not_applied_again() {
-    let kept = Kept { upto: Index(2), sum: 3, ..Kept::default() };
+    let kept = Persistent { upto: Index(2), sum: 3, ..Persistent::default() };
     let mut applier = Applier::new(kept, voters(&[1]));
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for (index, commands) in [(1, &[1][..]), (2, &[2]), (3, &[4, 8])] {
-        applier.apply(&entry(index, 0, commands), |reply| answers.push(reply)).unwrap();
+        applier.apply(&entry(index, 0, commands), |reply| responses.push(reply)).unwrap();
         // At entry 1 the state already includes entry 2. A member that restored such a snapshot would apply entry 2 twice.
         assert_eq!(applier.snapshot().is_ok(), index >= 2, "entry {index}");
     }
-    assert_eq!(answers, [7, 15].map(Reply::Answer));
+    assert_eq!(responses, [7, 15].map(Reply::Answer));
     assert_eq!(applier.machine().batches, [2], "one batch per entry");
     let opened = replies(&mut applier, &in_session(4, 0, &[(SessionOp::Open { idle_max_ms: 9 }, 0)]));
     assert!(matches!(opened[..], [Err(Error::Refused { .. })]), "{opened:?}");
@@ -265,11 +265,11 @@ fn what_a_state_machine_keeps_itself_is_not_applied_again() {
 
 #[test]
 fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
-    let mut writer = Applier::new(Kept::default(), voters(&[1]));
+    let mut writer = Applier::new(Persistent::default(), voters(&[1]));
     (1..=3).for_each(|index| writer.apply(&entry(index, 0, &[index]), drop).unwrap());
     let (mark, bytes) = written(&writer);
     for (upto, expected) in [(5, 100), (3, 100), (2, 6)] {
-        let kept = Kept { upto: Index(upto), sum: 100, ..Kept::default() };
+        let kept = Persistent { upto: Index(upto), sum: 100, ..Persistent::default() };
         let mut reader = Applier::new(kept, voters(&[1]));
         reader.restore(mark.clone(), &mut &bytes[..]).unwrap();
         assert_eq!((reader.machine().sum, reader.applied()), (expected, Index(3)));
@@ -278,7 +278,7 @@ fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
 
 #[test]
 fn a_state_machine_that_gives_fewer_answers_than_commands_fails() {
-    let kept = Kept { forgets_answers: true, ..Kept::default() };
+    let kept = Persistent { omits_responses: true, ..Persistent::default() };
     let mut applier = Applier::new(kept, voters(&[1]));
     let failure = applier.apply(&entry(1, 0, &[1, 2]), drop).unwrap_err();
     assert!(failure.0.contains("0 answers to 2 commands"), "{failure}");

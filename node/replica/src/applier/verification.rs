@@ -10,23 +10,23 @@ use tracing::Span;
 use crate::applier::catch_panic;
 
 /// Size in bytes of the chunks that the verifying thread receives.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// Capacity of the channel to the verifying thread, in chunks.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 
 /// Size in bytes up to which every snapshot is verified. A larger snapshot would need too much memory beside the live state.
-pub(crate) const READ_BACK_BYTES_MAX: usize = 8 << 20;
+pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 
 /// Verifies that a state machine can restore the snapshot that it writes.
 #[derive(Clone, Copy)]
-pub(crate) struct Proofreading {
+pub(crate) struct Verifier {
     pub(super) read: fn(u32, &mut dyn Read) -> Result<(), Failure>,
     pub(super) version: u32,
     /// Whether snapshots above [`VERIFY_BYTES_MAX`] are verified too.
     pub(super) any_size: bool,
 }
 
-impl Proofreading {
+impl Verifier {
     /// Returns a verifier for snapshots of `S` in the format of `version`.
     pub(crate) fn of<S: StateMachine>(version: u32) -> Self {
         Self { read: S::proofread, version, any_size: false }
@@ -64,7 +64,7 @@ impl Write for Tee<'_> {
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.copy {
-            Some(copy) if copy.len() + bytes.len() <= READ_BACK_BYTES_MAX => copy.extend_from_slice(bytes),
+            Some(copy) if copy.len() + bytes.len() <= VERIFY_BYTES_MAX => copy.extend_from_slice(bytes),
             Some(_) => self.copy = None,
             None => {}
         }
@@ -77,51 +77,47 @@ impl Write for Tee<'_> {
 }
 
 /// Writes `state` while another thread verifies it.
-fn write_while_reading(
-    state: impl Snapshot,
-    proofreading: Proofreading,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    let (pieces, received) = sync_channel(PIECES_MAX);
-    let mut from = Pieces { received, piece: Vec::new(), at: 0 };
+fn write_while_reading(state: impl Snapshot, verifier: Verifier, out: &mut dyn Write) -> io::Result<()> {
+    let (chunks, received) = sync_channel(CHUNKS_MAX);
+    let mut from = ChannelReader { received, chunk: Vec::new(), at: 0 };
     let span = Span::current();
     let read = move || {
-        let _of_the_node = span.entered();
-        proofreading.read(&mut from)
+        let _span = span.entered();
+        verifier.read(&mut from)
     };
     thread::scope(|scope| {
         let reading =
             thread::Builder::new().name("quorate-proofread".to_owned()).spawn_scoped(scope, read)?;
-        let mut both = Both { out, pieces: Some(pieces), piece: Vec::new() };
-        let written = state.write_to(&mut both);
-        both.send();
-        drop(both);
+        let mut tee = ChannelTee { out, chunks: Some(chunks), chunk: Vec::new() };
+        let written = state.write_to(&mut tee);
+        tee.send();
+        drop(tee);
         let read = reading.join().unwrap_or_else(|_| Err(io::Error::other("reading the snapshot panicked")));
         written.and(read)
     })
 }
 
 /// A writer that also sends its bytes to the verifying thread.
-struct Both<'a> {
+struct ChannelTee<'a> {
     out: &'a mut dyn Write,
     /// The channel to the verifying thread. `None` once that thread has ended.
-    pieces: Option<SyncSender<Vec<u8>>>,
-    piece: Vec<u8>,
+    chunks: Option<SyncSender<Vec<u8>>>,
+    chunk: Vec<u8>,
 }
 
-impl Both<'_> {
+impl ChannelTee<'_> {
     fn send(&mut self) {
-        let piece = mem::take(&mut self.piece);
-        self.pieces = self.pieces.take().filter(|pieces| pieces.send(piece).is_ok());
+        let chunk = mem::take(&mut self.chunk);
+        self.chunks = self.chunks.take().filter(|chunks| chunks.send(chunk).is_ok());
     }
 }
 
-impl Write for Both<'_> {
+impl Write for ChannelTee<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.out.write(bytes)?;
-        if self.pieces.is_some() {
-            self.piece.extend_from_slice(&bytes[..written]);
-            if self.piece.len() >= PIECE_BYTES {
+        if self.chunks.is_some() {
+            self.chunk.extend_from_slice(&bytes[..written]);
+            if self.chunk.len() >= CHUNK_BYTES {
                 self.send();
             }
         }
@@ -134,21 +130,21 @@ impl Write for Both<'_> {
 }
 
 /// Reads the chunks that a [`ChannelTee`] sends.
-struct Pieces {
+struct ChannelReader {
     received: Receiver<Vec<u8>>,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
     at: usize,
 }
 
-impl Read for Pieces {
+impl Read for ChannelReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.at == self.piece.len() {
+        while self.at == self.chunk.len() {
             match self.received.recv() {
-                Ok(piece) => (self.piece, self.at) = (piece, 0),
+                Ok(chunk) => (self.chunk, self.at) = (chunk, 0),
                 Err(_) => return Ok(0),
             }
         }
-        let read = (&self.piece[self.at..]).read(into)?;
+        let read = (&self.chunk[self.at..]).read(into)?;
         self.at += read;
         Ok(read)
     }

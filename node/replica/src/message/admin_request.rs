@@ -95,7 +95,7 @@ impl AdminRequest {
             let built = Membership::new(voters.iter().copied(), [], learners.iter().copied());
             built.map(|built| built.with_member_info_of(to))
         };
-        let words = |error: MembershipError| error.to_string();
+        let message = |error: MembershipError| error.to_string();
         let known = |node: &NodeId, remedy| {
             let unknown = || format!("node {node} is no member; {remedy}");
             to.contains(*node).then_some(()).ok_or_else(unknown)
@@ -107,22 +107,22 @@ impl AdminRequest {
                         "node {node} is a voter already; remove it first, if it is to lose its vote"
                     ));
                 }
-                let grown = build(to.voters(), &[to.learners(), &[*node]].concat()).map_err(words)?;
-                grown.with_address(*node, address).map_err(words)?
+                let grown = build(to.voters(), &[to.learners(), &[*node]].concat()).map_err(message)?;
+                grown.with_address(*node, address).map_err(message)?
             }
             Self::Promote { node } => {
                 known(node, "add it first")?;
-                build(&[to.voters(), &[*node]].concat(), to.learners()).map_err(words)?
+                build(&[to.voters(), &[*node]].concat(), to.learners()).map_err(message)?
             }
             Self::Remove { node } => {
                 known(node, "there is nothing to remove")?;
                 let without =
                     |of: &[NodeId]| of.iter().copied().filter(|other| other != node).collect::<Vec<_>>();
-                build(&without(to.voters()), &without(to.learners())).map_err(words)?
+                build(&without(to.voters()), &without(to.learners())).map_err(message)?
             }
             Self::SetAddress { node, address } => {
                 known(node, "add it first")?;
-                to.clone().with_address(*node, address).map_err(words)?
+                to.clone().with_address(*node, address).map_err(message)?
             }
             Self::Readmit { node, .. } if !to.contains(*node) => {
                 return known(node, "add it first").map(|()| None);
@@ -134,7 +134,7 @@ impl AdminRequest {
                 let to = to.clone();
                 let changed =
                     if loses_vote { to.with_return_of(*node) } else { to.with_store(*node, *store) };
-                changed.map_err(words)?
+                changed.map_err(message)?
             }
             // The caller's store IDs may be stale, so use those of the current membership.
             Self::Replace { membership } => on_any_disk(membership).with_member_info_of(to),

@@ -44,7 +44,7 @@ impl Attachment {
     }
 
     /// Returns the maximum number of bytes that `entry` takes in an attachment.
-    pub(crate) fn room_for(entry: &Entry) -> usize {
+    pub(crate) fn encoded_len_max(entry: &Entry) -> usize {
         RUN_HEAD_BYTES + entry.record_len()
     }
 

@@ -39,7 +39,7 @@ impl Write for Checksum {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sum = &mut self.state.sum;
         for byte in bytes {
-            *sum = sum.wrapping_add(NUMBERS[usize::from(*byte)]);
+            *sum = sum.wrapping_add(BYTE_WEIGHTS[usize::from(*byte)]);
         }
         self.is_blank &= bytes.iter().all(|byte| *byte == 0);
         self.state.bytes += bytes.len() as u64;
@@ -52,7 +52,7 @@ impl Write for Checksum {
 }
 
 /// A pseudorandom weight for each byte value. The sum of the weights identifies how often each value occurs.
-const NUMBERS: [u64; 256] = {
+const BYTE_WEIGHTS: [u64; 256] = {
     let (mut numbers, mut byte) = ([0; 256], 0);
     while byte < 256 {
         // SplitMix64.

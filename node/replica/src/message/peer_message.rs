@@ -59,7 +59,7 @@ pub(crate) enum PeerMessage<M> {
     Readmit { lost: StoreId },
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the sender's command schema, or 0 if that is
     /// unknown. Release 0.1.0 reads this message as a verdict for another store, and drops it.
-    Version { version: ClusterVersion, asks: bool, form: u32 },
+    Version { version: ClusterVersion, asks: bool, schema: u32 },
     /// The checksum of the sender's initial state. Release 0.1.0 reads this message as a verdict for another store, and drops it.
     GivenState(GivenState),
     /// Durable states of the store `of`, in the body. For the sender's own store, they are its history. For another store, the body is the
@@ -98,7 +98,7 @@ impl Message for NoMessage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TransferProgress {
     /// The snapshot is being sent.
-    UnderWay,
+    InProgress,
     /// The snapshot has arrived, and covers the log up to this index.
     Sent(Index),
     /// The transfer has failed.
@@ -237,7 +237,7 @@ impl<M: Message> PeerMessage<M> {
             }
             Self::StoreQuery | Self::MembersWanted => {}
             Self::Members(members) => out.put_slice(&members.encode()),
-            Self::PayloadSchema(form) => out.put_slice(&form.encode()),
+            Self::PayloadSchema(schema) => out.put_slice(&schema.encode()),
             Self::Clocks(message) => message.encode(out),
             Self::Readmit { lost } => out.put_u128_le(lost.0),
             Self::StoreVerdict { asked, verdict } => {
@@ -247,7 +247,7 @@ impl<M: Message> PeerMessage<M> {
             Self::Hello => version::put_hello(out),
             Self::GivenState(state) => version::put_state(out, *state),
             Self::DurableStates { of } => version::put_store(out, *of),
-            Self::Version { version, asks, form } => version::put(out, *version, *asks, *form),
+            Self::Version { version, asks, schema } => version::put(out, *version, *asks, *schema),
         }
     }
 
@@ -342,7 +342,7 @@ impl<M: Message> PeerMessage<M> {
 
 fn put_progress(out: &mut BytesMut, progress: TransferProgress) {
     let (kind, upto) = match progress {
-        TransferProgress::UnderWay => (1, Index::ZERO),
+        TransferProgress::InProgress => (1, Index::ZERO),
         TransferProgress::Sent(upto) => (2, upto),
         TransferProgress::Failed => (3, Index::ZERO),
     };
@@ -352,7 +352,7 @@ fn put_progress(out: &mut BytesMut, progress: TransferProgress) {
 
 fn get_progress(from: &mut Bytes) -> Result<TransferProgress, MessageError> {
     match (from.try_get_u8()?, Index(from.try_get_u64_le()?)) {
-        (1, Index::ZERO) => Ok(TransferProgress::UnderWay),
+        (1, Index::ZERO) => Ok(TransferProgress::InProgress),
         (2, upto) => Ok(TransferProgress::Sent(upto)),
         (3, Index::ZERO) => Ok(TransferProgress::Failed),
         _ => Err(MessageError("an unknown report on a snapshot")),

@@ -29,14 +29,14 @@ pub struct StoredOrigin {
 
 impl StoredOrigin {
     /// Removes the origin from the hard state of a recovered log, and returns it.
-    pub fn recover(outline: &mut LogSummary, node: NodeId) -> Result<Self, StartError> {
+    pub fn recover(summary: &mut LogSummary, node: NodeId) -> Result<Self, StartError> {
         let cut_short =
             |_| StartError::Log { node, problem: "the cluster ID in its hard state is cut short".to_owned() };
-        Ok(match take_origin(outline).map_err(cut_short)? {
+        Ok(match take_origin(summary).map_err(cut_short)? {
             Some(origin) => {
                 Self { shared: SharedOrigin::new(origin.into()), is_written: true, of_engine: None }
             }
-            None => Self { of_engine: outline.hard_state.clone().map(Box::new), ..Self::default() },
+            None => Self { of_engine: summary.hard_state.clone().map(Box::new), ..Self::default() },
         })
     }
 
@@ -75,20 +75,20 @@ fn wrap(origin: &Origin, of_engine: Option<&Bytes>) -> Bytes {
     Bytes::copy_from_slice(&out)
 }
 
-fn take_origin(outline: &mut LogSummary) -> Result<Option<Origin>, TryGetError> {
-    let Some(state) = outline.hard_state.take_if(|state| state.starts_with(MAGIC)) else { return Ok(None) };
+fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, TryGetError> {
+    let Some(state) = summary.hard_state.take_if(|state| state.starts_with(MAGIC)) else { return Ok(None) };
     let mut rest = state.slice(MAGIC.len()..);
     let origin = Origin::decode(&mut rest)?;
-    outline.hard_state = (rest.try_get_u8()? != 0).then_some(rest);
+    summary.hard_state = (rest.try_get_u8()? != 0).then_some(rest);
     Ok(Some(origin))
 }
 
 /// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns `None` if the hard state is truncated.
 /// For simulators.
 #[doc(hidden)]
-pub fn outline_of_engine(outline: &LogSummary) -> Option<LogSummary> {
-    let mut outline = outline.clone();
-    take_origin(&mut outline).ok().map(|_| outline)
+pub fn outline_of_engine(summary: &LogSummary) -> Option<LogSummary> {
+    let mut summary = summary.clone();
+    take_origin(&mut summary).ok().map(|_| summary)
 }
 
 #[cfg(test)]
@@ -100,27 +100,27 @@ mod tests {
 
     const ORIGIN: Origin = Origin { id: ClusterId([7; 16]), initial: Some(InitialState::BLANK) };
 
-    fn write(stored: &mut StoredOrigin, outline: &mut LogSummary, op: Op) {
-        stored.add_to([op].into_iter().collect()).ops().iter().for_each(|op| outline.replay(op));
+    fn write(stored: &mut StoredOrigin, summary: &mut LogSummary, op: Op) {
+        stored.add_to([op].into_iter().collect()).ops().iter().for_each(|op| summary.replay(op));
     }
 
-    fn recovered(outline: &LogSummary) -> (Option<Origin>, Option<Bytes>) {
-        let mut outline = outline.clone();
-        (StoredOrigin::recover(&mut outline, NodeId(1)).unwrap().get().copied(), outline.hard_state)
+    fn recovered(summary: &LogSummary) -> (Option<Origin>, Option<Bytes>) {
+        let mut summary = summary.clone();
+        (StoredOrigin::recover(&mut summary, NodeId(1)).unwrap().get().copied(), summary.hard_state)
     }
 
     #[test]
     fn origin_written_between_two_votes_keeps_each_vote() {
-        let (mut stored, mut outline) = (StoredOrigin::default(), LogSummary::default());
-        write(&mut stored, &mut outline, Op::HardState("first".into()));
-        assert_eq!(outline.hard_state, Some("first".into()), "version 0.1.1 reads a log without an origin");
+        let (mut stored, mut summary) = (StoredOrigin::default(), LogSummary::default());
+        write(&mut stored, &mut summary, Op::HardState("first".into()));
+        assert_eq!(summary.hard_state, Some("first".into()), "version 0.1.1 reads a log without an origin");
         stored.shared.set(ORIGIN).unwrap();
         let op = stored.next_write().unwrap();
-        write(&mut stored, &mut outline, op);
-        assert_eq!(recovered(&outline), (Some(ORIGIN), Some("first".into())));
+        write(&mut stored, &mut summary, op);
+        assert_eq!(recovered(&summary), (Some(ORIGIN), Some("first".into())));
         assert_eq!(stored.next_write(), None);
-        write(&mut stored, &mut outline, Op::HardState("second".into()));
-        assert_eq!(recovered(&outline), (Some(ORIGIN), Some("second".into())));
+        write(&mut stored, &mut summary, Op::HardState("second".into()));
+        assert_eq!(recovered(&summary), (Some(ORIGIN), Some("second".into())));
     }
 
     #[test]
@@ -136,9 +136,9 @@ mod tests {
     fn hard_state_cut_short_is_an_error() {
         let whole = wrap(&ORIGIN, None);
         for len in MAGIC.len()..whole.len() {
-            let mut outline = LogSummary::default();
-            outline.replay(&Op::HardState(whole.slice(..len)));
-            assert!(StoredOrigin::recover(&mut outline, NodeId(1)).is_err(), "{len}");
+            let mut summary = LogSummary::default();
+            summary.replay(&Op::HardState(whole.slice(..len)));
+            assert!(StoredOrigin::recover(&mut summary, NodeId(1)).is_err(), "{len}");
         }
     }
 }

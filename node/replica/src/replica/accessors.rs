@@ -10,7 +10,7 @@ use crate::status::{Removal, StoreRefusal};
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether no request, log write or leadership transfer is in progress.
     pub fn is_quiet(&self) -> bool {
-        (self.members.is_steady() || !self.members.admin.handing_over)
+        (self.members.is_steady() || !self.members.admin.is_transferring)
             && self.requests.proposals.is_empty()
             && self.requests.reads.is_empty()
             && self.log.writes.is_idle()
@@ -51,8 +51,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the node's options.
     #[doc(hidden)]
-    pub fn options(&self) -> &NodeConfig {
-        &self.cx.options
+    pub fn config(&self) -> &NodeConfig {
+        &self.cx.config
     }
 
     /// Returns the engine.
@@ -62,7 +62,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the engine's status: its role, generation, leader and log indexes.
     pub const fn standing(&self) -> EngineStatus {
-        self.cx.standing
+        self.cx.engine_status
     }
 
     /// Returns the applied index.
@@ -92,12 +92,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns a counter that increases whenever the warnings change.
     pub const fn noted(&self) -> u64 {
-        self.cx.notes.count
+        self.cx.warnings.count
     }
 
     /// Returns the recent warnings for the operator, with the newest last.
     pub fn notes(&self) -> &[String] {
-        self.cx.notes.texts()
+        self.cx.warnings.texts()
     }
 
     /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
@@ -130,17 +130,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the likely reason why this node has just lost the leadership of generation `led`.
     pub fn why_leadership_ended(&self, now: Time, led: Generation) -> &'static str {
-        let silence_max = self.cx.options.election_timeout_min / 2;
-        let another_leads = self.cx.standing.generation > led;
+        let silence_max = self.cx.config.election_timeout_min / 2;
+        let another_leads = self.cx.engine_status.generation > led;
         if !self.engine.membership().is_voter(self.cx.identity.node) {
             "it lost its vote"
         } else if another_leads && self.log.disk_space.is_full() {
             "its disk is full, and it transferred leadership"
-        } else if another_leads && now <= self.members.admin.handing_over_until {
+        } else if another_leads && now <= self.members.admin.transfer_deadline {
             "it transferred leadership"
         } else if another_leads {
             "it saw a higher term or ballot"
-        } else if self.log.writes.is_writing() && now.since(self.log.disk_silent_since) >= silence_max {
+        } else if self.log.writes.is_writing() && now.since(self.log.last_disk_progress) >= silence_max {
             "its disk does not answer"
         } else {
             "it lost contact with a quorum"

@@ -4,20 +4,20 @@ use consensus_api::Time;
 
 /// The end of a backoff, if one is active.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Pause(Option<Time>);
+pub(crate) struct Backoff(Option<Time>);
 
-impl Pause {
+impl Backoff {
     pub(crate) const fn until(time: Time) -> Self {
         Self(Some(time))
     }
 
     /// Clears a backoff that has ended. Otherwise its deadline would stay due forever.
-    pub(crate) fn pass(&mut self, now: Time) {
+    pub(crate) fn clear_if_over(&mut self, now: Time) {
         self.0.take_if(|until| *until <= now);
     }
 
     pub(crate) fn is_over(&mut self, now: Time) -> bool {
-        self.pass(now);
+        self.clear_if_over(now);
         self.0.is_none()
     }
 

@@ -15,28 +15,28 @@ use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::origin::hard_state::StoredOrigin;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
-use crate::replica::warnings::Notes;
+use crate::replica::warnings::Warnings;
 
 /// The shared state that a replica passes to each of its parts.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) identity: Identity,
     pub(crate) origin: StoredOrigin,
-    pub(crate) options: Arc<NodeConfig>,
+    pub(crate) config: Arc<NodeConfig>,
     pub(crate) activity: Activity,
     /// Whether the replica belongs to a host, in a group other than 0.
     pub(crate) is_hosted: bool,
     /// The engine's capabilities.
-    pub(crate) can: Capabilities,
+    pub(crate) capabilities: Capabilities,
     /// The monotonic time at the start of the current call.
     pub(crate) now: Time,
     /// The wall-clock time at the start of the current call.
     pub(crate) wall: LogTime,
     /// The engine's status after its last step. It is cached because it is read more often than it changes.
-    pub(crate) standing: EngineStatus,
+    pub(crate) engine_status: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
-    pub(crate) notes: Notes,
+    pub(crate) warnings: Warnings,
     pub(crate) frames: Vec<OutgoingFrame>,
     pub(crate) actions: Vec<Action>,
     /// The buffer that frame heads are split from, so that a head needs no allocation of its own.
@@ -52,26 +52,26 @@ impl Context {
     pub(crate) fn new(
         identity: Identity,
         origin: StoredOrigin,
-        options: Arc<NodeConfig>,
-        can: Capabilities,
-        standing: EngineStatus,
+        config: Arc<NodeConfig>,
+        capabilities: Capabilities,
+        engine_status: EngineStatus,
         now: Time,
     ) -> Self {
-        let (notes, scratch) = (Notes::default(), BytesMut::new());
+        let (warnings, scratch) = (Warnings::default(), BytesMut::new());
         let (frames, actions, wall, led) = (Vec::new(), Vec::new(), LogTime::ZERO, None);
         let (activity, is_hosted) = (Activity::Awake, false);
         Self {
             identity,
             origin,
-            options,
+            config,
             activity,
             is_hosted,
-            can,
+            capabilities,
             now,
             wall,
-            standing,
+            engine_status,
             led,
-            notes,
+            warnings,
             frames,
             actions,
             scratch,
@@ -79,20 +79,20 @@ impl Context {
     }
 
     /// Records the engine's status after a step.
-    pub(crate) fn follow(&mut self, standing: EngineStatus) {
-        self.standing = standing;
+    pub(crate) fn set_engine_status(&mut self, engine_status: EngineStatus) {
+        self.engine_status = engine_status;
         if self.led.is_none() && self.leads() {
-            self.led = Some(standing.generation);
+            self.led = Some(engine_status.generation);
         }
     }
 
     pub(crate) fn leads(&self) -> bool {
-        self.standing.role == Role::Leader
+        self.engine_status.role == Role::Leader
     }
 
     /// Returns whether this node is the leader of `generation`.
     pub(crate) fn leads_in(&self, generation: Generation) -> bool {
-        self.leads() && self.standing.generation == generation
+        self.leads() && self.engine_status.generation == generation
     }
 
     /// Returns whether this incarnation of the node is or was the leader of `generation`.
@@ -116,7 +116,7 @@ impl Context {
     }
 
     /// Sends an engine message without entries.
-    pub(crate) fn send_of_engine<M: Message>(&mut self, Outgoing { to, message, .. }: Outgoing<M>) {
+    pub(crate) fn send_engine_message<M: Message>(&mut self, Outgoing { to, message, .. }: Outgoing<M>) {
         self.send_with(to, &PeerMessage::Engine(message), Attachment::default(), None);
     }
 
@@ -137,14 +137,14 @@ impl Context {
 
     /// Logs a warning for the operator, and keeps it for the node's status.
     #[allow(clippy::needless_pass_by_value, reason = "nearly all callers have just made it")]
-    pub(crate) fn note(&mut self, note: String) {
-        self.notes.now = self.now;
-        self.notes.note(self.identity.node, &note);
+    pub(crate) fn warn(&mut self, warning: String) {
+        self.warnings.now = self.now;
+        self.warnings.warn(self.identity.node, &warning);
     }
 }
 
 /// Moves all items of `from` to the end of `to`. If `to` is empty, which is usual, the vectors are swapped.
-pub(crate) fn hand_on<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
+pub(crate) fn move_all<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
     match (from.is_empty(), to.is_empty()) {
         (true, _) => {}
         (false, true) => mem::swap(from, to),
@@ -176,9 +176,9 @@ pub(crate) mod tests {
     #[test]
     fn a_node_remembers_that_it_led() {
         let (mut cx, of_node_1) = (context(2), |term| Generation::new(term, NodeId(1)));
-        cx.follow(led_by(1, 3));
+        cx.set_engine_status(led_by(1, 3));
         assert!(cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
-        cx.follow(led_by(2, 4));
+        cx.set_engine_status(led_by(2, 4));
         assert!(!cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
         assert!(!cx.has_led(of_node_1(2)), "before this incarnation led, another may have");
     }

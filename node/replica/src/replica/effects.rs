@@ -27,11 +27,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         self.step_engine(event);
-        self.carry_out();
+        self.execute();
         loop {
             if !self.buffers.sent.is_empty() {
                 let mut sent = std::mem::take(&mut self.buffers.sent);
-                let last = self.cx.standing.last;
+                let last = self.cx.engine_status.last;
                 sent.iter().for_each(|sent| self.apply.retention.sent(self.cx.now, sent, last));
                 self.step_engine(Event::Sent(&sent));
                 sent.clear();
@@ -43,38 +43,38 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             } else {
                 break;
             }
-            self.carry_out();
+            self.execute();
         }
     }
 
     /// Steps the engine. No other function does, so the cached engine status is always current.
     fn step_engine(&mut self, event: Event<'_, E::Message>) {
         self.engine.step(self.cx.now, event, &mut self.effects);
-        self.cx.follow(self.engine.standing());
-        self.members.follow(&self.cx.standing, self.engine.membership());
+        self.cx.set_engine_status(self.engine.standing());
+        self.members.engine_stepped(&self.cx.engine_status, self.engine.membership());
     }
 
     #[inline]
-    fn carry_out(&mut self) {
+    fn execute(&mut self) {
         if !self.effects.is_empty() {
-            self.carry_out_effects();
+            self.execute_effects();
         }
     }
 
-    fn carry_out_effects(&mut self) {
+    fn execute_effects(&mut self) {
         self.log.take_writes(&mut self.effects, &mut self.cx.origin);
         if let Some(mark) = self.effects.restore.take() {
             self.install_snapshot(mark);
         }
         self.log.commit = self.log.commit.max(self.effects.committed);
         self.requests.take_limits(&self.effects, self.log.commit);
-        self.carry_out_each(|effects| &mut effects.proposals, |it, (id, end)| it.proposal_outcome(id, end));
-        self.carry_out_each(
+        self.execute_each(|effects| &mut effects.proposals, |it, (id, end)| it.proposal_outcome(id, end));
+        self.execute_each(
             |effects| &mut effects.reads,
             |it, (id, index)| it.requests.read_ended(id, index, &mut it.cx),
         );
-        self.carry_out_each(|effects| &mut effects.sends, Self::send);
-        self.carry_out_each(|effects| &mut effects.snapshots_needed, Self::provide_snapshot);
+        self.execute_each(|effects| &mut effects.sends, Self::send);
+        self.execute_each(|effects| &mut effects.snapshots_needed, Self::provide_snapshot);
         if let Some(cause) = self.effects.fatal.take() {
             self.stop(cause);
         }
@@ -82,16 +82,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Executes all effects of one kind, and keeps their buffer for reuse.
-    fn carry_out_each<T>(
+    fn execute_each<T>(
         &mut self,
         kind: impl Fn(&mut Effects<E::Message>) -> &mut Vec<T>,
-        carry_out: impl Fn(&mut Self, T),
+        execute: impl Fn(&mut Self, T),
     ) {
         if kind(&mut self.effects).is_empty() {
             return;
         }
         let mut all = std::mem::take(kind(&mut self.effects));
-        all.drain(..).for_each(|effect| carry_out(self, effect));
+        all.drain(..).for_each(|effect| execute(self, effect));
         *kind(&mut self.effects) = all;
     }
 
@@ -143,7 +143,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sends a message without entries, or holds it until the write that it depends on is durable.
     fn send_or_hold(&mut self, outgoing: Outgoing<E::Message>) {
         if mutated("node/nothing-is-held-back") {
-            return self.cx.send_of_engine(outgoing);
+            return self.cx.send_engine_message(outgoing);
         }
         if let After::Durable(seq) = outgoing.after
             && !self.log.writes.is_durable(seq)
@@ -151,7 +151,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return self.log.writes.hold(seq, outgoing);
         }
         self.record_assertion(outgoing.to, &outgoing.message);
-        self.cx.send_of_engine(outgoing);
+        self.cx.send_engine_message(outgoing);
     }
 
     /// Sends the held messages whose writes are durable. Drops those whose assertion is no longer true.
@@ -168,7 +168,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             still_true |= mutated("node/held-message-sent-though-overwritten");
             if still_true {
                 self.record_assertion(held.to, &held.message);
-                self.cx.send_of_engine(held);
+                self.cx.send_engine_message(held);
             }
         }
     }

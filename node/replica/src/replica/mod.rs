@@ -38,14 +38,14 @@ pub use recovery::ReplicaSetup;
 use crate::message::digest;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
-use crate::replica::context::{Context, hand_on};
+use crate::replica::context::{Context, move_all};
 use crate::replica::log::LogState;
-use crate::replica::log_time::Clocks;
+use crate::replica::log_time::LogClock;
 use crate::replica::members::steady::WatchedMembers;
 use crate::replica::quiescence::Activity;
 use crate::replica::requests::Requests;
+use crate::replica::requests::proposals::InternalProposal;
 pub use crate::replica::requests::proposals::NODE_STOPPED;
-use crate::replica::requests::proposals::Unawaited;
 use crate::replica::requests::queue::QueuedCommand;
 use crate::replica::rollback::RollbackGuard;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
@@ -76,7 +76,7 @@ pub struct Replica<E: Engine, P, R> {
     log: LogState<E::Message>,
     apply: Apply,
     requests: Requests<P, R>,
-    log_clock: Clocks,
+    log_clock: LogClock,
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
     rollback: RollbackGuard,
@@ -104,7 +104,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Proposes the digest of this replica's state after entry `index`, so that the other replicas can compare it.
     pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {
-        self.requests.proposals.push_unawaited(now, Unawaited::Digest, digest::encode(index, digest));
+        self.requests.proposals.push_internal(now, InternalProposal::Digest, digest::encode(index, digest));
     }
 
     /// Queues a linearizable read.
@@ -125,7 +125,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn durable(&mut self, now: Time, seq: WriteSeq) {
         self.cx.now = now;
         self.log.writes.durable(seq);
-        self.log.disk_silent_since = now;
+        self.log.last_disk_progress = now;
         self.release_held();
         self.transfers.durable(seq, self.log.commit, &mut self.cx);
         self.step(Event::Durable(seq));
@@ -134,7 +134,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the log's free space. Unless it is ample, proposals that are not in the log yet fail with [`Error::StorageFull`], and do not
     /// take effect.
     pub fn set_room(&mut self, room: DiskSpace) {
-        self.log.disk_space.set_room(room, &mut self.cx);
+        self.log.disk_space.set_disk_space(room, &mut self.cx);
     }
 
     /// Does all pending work: timers, queued proposals and reads, the next log write, and the dispatch of committed entries. `wall` is this
@@ -148,21 +148,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             !self.members.is_steady() || self.members.have_no_work(self.engine.membership(), &self.cx),
             "members that count as steady are so"
         );
-        self.tend_members(Self::continue_bootstrap);
+        self.maintain_members(Self::continue_bootstrap);
         if now >= self.tick_at() {
             // The state machine may have restored a newer snapshot than the engine knows of.
-            let known = self.apply.queue.applied().min(self.cx.standing.commit);
+            let known = self.apply.queue.applied().min(self.cx.engine_status.commit);
             self.step(Event::Applied(known));
             self.step(Event::Tick);
         }
-        self.requests.forwarding.pause.pass(now);
+        self.requests.forwarding.backoff.clear_if_over(now);
         if self.cx.activity == Activity::Awake {
-            self.tend_members(Self::exchange_versions);
+            self.maintain_members(Self::exchange_versions);
         }
         if !self.members.is_bootstrapping() {
             self.advance_as_member(now);
         }
-        self.tend_members(Self::run_admin_requests);
+        self.maintain_members(Self::run_admin_requests);
         if self.requests.proposals.has_late(now) {
             self.requests.proposals.expire(now);
         }
@@ -171,14 +171,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if self.out.write.is_none() {
             if !self.log.writes.is_writing() {
-                self.log.disk_silent_since = now;
+                self.log.last_disk_progress = now;
             }
             if !self.log.writes.is_idle() {
                 self.out.write = self.log.writes.next_write();
             }
             self.release_held();
         }
-        self.tend_members(Self::review_members);
+        self.maintain_members(Self::review_members);
         self.log.shrink_cache(self.apply.queue.is_restoring());
     }
 
@@ -186,14 +186,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     fn advance_as_member(&mut self, now: Time) {
         if self.log.disk_space.is_full() {
-            self.offer_leadership();
+            self.handle_full_disk();
         }
-        self.tend_members(Self::check_removal);
+        self.maintain_members(Self::check_removal);
         if self.requests.proposals.has_late(now) {
             self.requests.proposals.expire_unproposed(now);
         }
         if self.cx.activity == Activity::Awake {
-            self.tend_members(Self::maintain_addresses);
+            self.maintain_members(Self::maintain_addresses);
             self.exchange_clocks();
             if !self.members.is_steady() || !self.requests.proposals.is_idle() {
                 self.propose_queued();
@@ -208,7 +208,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.apply.retention.kept_behind.is_some() {
             self.trim_log(None);
         }
-        self.apply.answer_snapshot_waiters(&mut self.cx);
+        self.apply.complete_snapshot_waiters(&mut self.cx);
         self.apply_committed();
         if !self.defers_commit_notice && self.has_news() {
             self.step(Event::Lull);
@@ -217,7 +217,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Runs membership upkeep, unless the members are steady, which is the common case.
     #[inline]
-    fn tend_members(&mut self, work: fn(&mut Self)) {
+    fn maintain_members(&mut self, work: fn(&mut Self)) {
         if !self.members.is_steady() {
             work(self);
         }
@@ -242,22 +242,22 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the pending outputs. The driver executes and clears them.
     #[inline]
     pub fn outputs(&mut self) -> &mut Outputs<P, R> {
-        hand_on(&mut self.cx.frames, &mut self.out.frames);
-        self.rare_outputs()
+        move_all(&mut self.cx.frames, &mut self.out.frames);
+        self.failures_and_actions()
     }
 
     /// Returns the outputs with the failures and the actions collected, but not the frames.
     #[doc(hidden)]
-    pub fn rare_outputs(&mut self) -> &mut Outputs<P, R> {
-        hand_on(&mut self.cx.actions, &mut self.out.actions);
-        hand_on(&mut self.requests.proposals.failed, &mut self.out.failed);
-        hand_on(&mut self.requests.reads.failed, &mut self.out.failed_reads);
+    pub fn failures_and_actions(&mut self) -> &mut Outputs<P, R> {
+        move_all(&mut self.cx.actions, &mut self.out.actions);
+        move_all(&mut self.requests.proposals.failed, &mut self.out.failed);
+        move_all(&mut self.requests.reads.failed, &mut self.out.failed_reads);
         &mut self.out
     }
 
     /// Returns the outputs without collecting anything. The next write, the apply work and the reads are always complete in them.
     #[doc(hidden)]
-    pub const fn work(&mut self) -> &mut Outputs<P, R> {
+    pub const fn direct_outputs(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
     }
 
@@ -272,7 +272,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether any failures or actions are pending.
     #[doc(hidden)]
     #[inline]
-    pub fn has_rare_outputs(&self) -> bool {
+    pub fn has_failures_or_actions(&self) -> bool {
         let Self { cx, requests, out, .. } = self;
         let uncollected = cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
@@ -296,7 +296,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Logs a warning for the operator, and keeps it for the node's status.
-    pub fn note(&mut self, note: String) {
-        self.cx.note(note);
+    pub fn note(&mut self, warning: String) {
+        self.cx.warn(warning);
     }
 }

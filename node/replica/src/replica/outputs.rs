@@ -100,13 +100,13 @@ pub enum ApplyWork<P> {
 /// The first commands may have no ticket, because they have already timed out.
 #[derive(Debug)]
 pub struct Tickets<P> {
-    unawaited: u32,
+    timed_out: u32,
     tickets: std::vec::IntoIter<P>,
 }
 
 impl<P> Tickets<P> {
-    pub(crate) fn new(unawaited: u32, tickets: Vec<P>) -> Self {
-        Self { unawaited, tickets: tickets.into_iter() }
+    pub(crate) fn new(timed_out: u32, tickets: Vec<P>) -> Self {
+        Self { timed_out, tickets: tickets.into_iter() }
     }
 
     /// Returns the remaining tickets. Empty for an entry that another node proposed.
@@ -121,8 +121,8 @@ impl<P> Iterator for Tickets<P> {
     type Item = Option<P>;
 
     fn next(&mut self) -> Option<Option<P>> {
-        if self.unawaited > 0 {
-            self.unawaited -= 1;
+        if self.timed_out > 0 {
+            self.timed_out -= 1;
             return Some(None);
         }
         self.tickets.next().map(Some)

@@ -5,29 +5,29 @@ use consensus_api::{Engine, Entry, Error, Event, Generation, NodeId, ReadId, Sen
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
 use crate::replica::Replica;
-use crate::replica::log_time::timed;
-use crate::replica::requests::forwarding::{is_sound, refuse};
+use crate::replica::log_time::with_log_time;
+use crate::replica::requests::forwarding::{is_valid_proposal, refuse};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a reachable leader they stay queued.
     pub(crate) fn propose_queued(&mut self) {
-        let (in_force, proposals) = (self.engine.membership(), &mut self.requests.proposals);
+        let (effective, proposals) = (self.engine.membership(), &mut self.requests.proposals);
         if !self.members.is_steady()
-            && !self.members.versions.forms.refuse_unreadable(in_force, proposals, &mut self.cx)
+            && !self.members.versions.schemas.refuse_unreadable(effective, proposals, &mut self.cx)
         {
             return;
         }
         while self.requests.proposals.may_propose()
             && self.engine.takes_proposals()
-            && self.requests.forwarding.pause.is_over(self.cx.now)
+            && self.requests.forwarding.backoff.is_over(self.cx.now)
         {
             let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
-            let generation = self.cx.standing.generation;
+            let generation = self.cx.engine_status.generation;
             if E::CAPABILITIES.leader && self.requests.proposals.waits_for_earlier(generation) {
                 return;
             }
             let log_time = self.log_clock.log_time(self.cx.now);
-            let Some(time) = self.requests.forwarding.time_of_entries(leader, log_time, &self.cx) else {
+            let Some(time) = self.requests.forwarding.time_for_new_entries(leader, log_time, &self.cx) else {
                 return;
             };
             let Some(entry) = self.requests.proposals.next_entry(time, generation) else {
@@ -40,7 +40,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 continue;
             }
             self.step(Event::Propose(entry));
-            if self.stopped.is_some() || self.cx.standing.generation != generation {
+            if self.stopped.is_some() || self.cx.engine_status.generation != generation {
                 return;
             }
         }
@@ -51,11 +51,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// A frame may be duplicated or delayed. So each sequence number is considered once, and a rejection is sent only if this incarnation
     /// of the leader never accepted the proposal. If an earlier incarnation led `generation`, the outcome is unknown, and this node does
     /// not respond.
-    pub(crate) fn take_forwarded(&mut self, generation: Generation, from: NodeId, entry: Entry) {
+    pub(crate) fn handle_forwarded_proposal(&mut self, generation: Generation, from: NodeId, entry: Entry) {
         let proposal = entry.proposal;
-        if proposal.node != from || !is_sound(&entry) {
+        if proposal.node != from || !is_valid_proposal(&entry) {
             return self
-                .note(format!("node {from} forwarded what is no proposal of its own; it was dropped"));
+                .cx
+                .warn(format!("node {from} forwarded what is no proposal of its own; it was dropped"));
         }
         let members = self.engine.membership();
         if !self.requests.forwarding.is_new(proposal, members) {
@@ -74,15 +75,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         };
         let (versions, me) = (&self.members.versions, self.cx.identity.node);
-        if versions.forms.is_unreadable(from, &entry, me, members) {
+        if versions.schemas.is_unreadable(from, &entry, me, members) {
             // The schema exchange lets the sender learn which commands this node can decode, before it retries.
-            versions.greet(from, &mut self.cx);
+            versions.send_schema_digest(from, &mut self.cx);
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         }
         if self.log.disk_space.is_full() {
             return refuse(proposal, ForwardRefusal::StorageFull, &mut self.cx);
         }
-        self.step(Event::Propose(timed(entry, time)));
+        self.step(Event::Propose(with_log_time(entry, time)));
     }
 
     /// Reports that the transport rejected a frame from [`Outputs::frames`](crate::Outputs::frames).
@@ -96,12 +97,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             (Some(sequence), error) => {
                 if error == SendError::Unreachable {
-                    self.requests.forwarding.lose(to, &self.cx);
+                    self.requests.forwarding.set_unreachable(to, &self.cx);
                 }
                 self.requests.retry_later(sequence, &self.cx);
             }
             (None, SendError::TooLarge) => {
-                self.note(format!("a frame was dropped: it is larger than node {to} accepts"));
+                self.cx.warn(format!("a frame was dropped: it is larger than node {to} accepts"));
             }
             (None, SendError::Full) => self.step(Event::Unreachable(to)),
             (None, _) => {}
@@ -110,8 +111,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Requests a read index for all queued reads, with 1 round for lease reads and 1 for the other reads.
     pub(crate) fn begin_reads(&mut self) {
-        let generation = self.cx.standing.generation;
-        self.requests.reads.reconsider(self.cx.now, generation);
+        let generation = self.cx.engine_status.generation;
+        self.requests.reads.retry_stale_rounds(self.cx.now, generation);
         let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
         while let Some((id, lease)) = self.requests.reads.begin(self.cx.now, generation) {
             if leader == self.cx.identity.node {
@@ -125,9 +126,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Fails the queued proposals while the disk is full, and periodically tries to transfer leadership.
     #[cold]
-    pub(crate) fn offer_leadership(&mut self) {
+    pub(crate) fn handle_full_disk(&mut self) {
         self.requests.proposals.fail_queued(&Error::StorageFull);
-        if self.log.disk_space.offers_leadership(&self.cx) {
+        if self.log.disk_space.is_transfer_due(&self.cx) {
             // No proposal has sequence number 0, so no request waits for the outcome.
             let proposal = self.cx.proposal(0);
             self.step(Event::TransferLeadership { proposal, to: None });

@@ -13,9 +13,9 @@ pub enum Activity {
     /// The replica does all background work.
     Awake,
     /// The replica has just restarted, and its group may be quiescent. It does not query members for clocks, versions or addresses yet.
-    Listening,
+    Passive,
     /// The replica does no background work, and its engine gets no ticks.
-    Resting,
+    Quiescent,
 }
 
 #[doc(hidden)]
@@ -48,13 +48,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether an agreement on a new cluster version is pending.
-    pub fn seeks_agreement(&self) -> bool {
+    pub fn is_version_pending(&self) -> bool {
         !self.members.is_steady() && self.members.versions.is_undecided(self.engine.membership())
     }
 
     /// Returns whether the replica can quiesce: nothing is in progress, and only a request would cause new work.
-    pub fn may_rest(&self) -> bool {
-        self.is_idle() && self.engine.may_rest() && !self.seeks_agreement()
+    pub fn can_quiesce(&self) -> bool {
+        self.is_idle() && self.engine.may_rest() && !self.is_version_pending()
     }
 
     /// Returns whether nothing is in progress outside the engine.
@@ -70,7 +70,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Reports that the host of `member` was alive at time `at`. See [`Engine::hear_pulse`].
-    pub fn hear_pulse(&mut self, member: NodeId, at: Time) {
+    pub fn record_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.engine.hear_pulse(member, at);
     }
 
@@ -82,7 +82,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Handles the last heartbeat of a quiescent leader like a delayed frame. Drops the response, because it would wake the leader.
-    pub fn take_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
+    pub fn handle_leader_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
         self.cx.now = now;
         let sent = self.cx.frames.len();
         self.frame(from, Frame { head, body: Bytes::new() });
@@ -91,19 +91,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns a digest of this node's command schema and version. Members with different digests may decode different commands.
-    pub fn program(&self) -> u32 {
+    pub fn program_digest(&self) -> u32 {
         let versions = &self.members.versions;
-        versions.forms.own_digest() ^ versions.own.machine ^ versions.own.core.reverse_bits()
+        versions.schemas.own_digest() ^ versions.own.machine ^ versions.own.core.reverse_bits()
     }
 
     /// Sends the digest of the command schema to all members, unless it has been sent.
-    pub fn greet_all(&mut self, now: Time) {
+    pub fn broadcast_schema_digest(&mut self, now: Time) {
         self.cx.now = now;
-        self.members.versions.greet_all(self.engine.membership(), &mut self.cx);
+        self.members.versions.broadcast_schema_digest(self.engine.membership(), &mut self.cx);
     }
 
     /// Makes the engine campaign early. See [`Engine::hasten_election`].
-    pub fn hasten_election(&mut self, now: Time, is_first: bool) {
+    pub fn campaign_early(&mut self, now: Time, is_first: bool) {
         self.engine.hasten_election(now, is_first);
     }
 
@@ -123,12 +123,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Limits the entry cache and the apply queue to this replica's part of its host's budgets.
     pub fn limit_memory(&mut self, cache_bytes: usize, apply_bytes: usize) {
-        self.log.cache.set_bytes_max(cache_bytes.min(self.cx.options.cache_bytes_max));
-        self.apply.queue.set_bytes_max(apply_bytes.clamp(1, self.cx.options.apply_bytes_max));
+        self.log.cache.set_bytes_max(cache_bytes.min(self.cx.config.cache_bytes_max));
+        self.apply.queue.set_bytes_max(apply_bytes.clamp(1, self.cx.config.apply_bytes_max));
     }
 
     /// Requests a snapshot and a compaction, because the shared log needs the space. Only entries that lagging members need are retained.
-    pub fn compact(&mut self) {
+    pub fn request_compaction(&mut self) {
         self.apply.queue.want_compaction();
     }
 }

@@ -12,7 +12,7 @@ use crate::origin::hard_state::StoredOrigin;
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;
 use crate::replica::log::LogState;
-use crate::replica::log_time::Clocks;
+use crate::replica::log_time::LogClock;
 use crate::replica::members::Members;
 use crate::replica::members::bootstrap::Bootstrap;
 use crate::replica::members::steady::WatchedMembers;
@@ -49,55 +49,47 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// # Errors
     /// [`StartError`] if the log does not match the snapshot or the options.
     pub fn new(setup: ReplicaSetup<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
-        let ReplicaSetup {
-            identity,
-            initial_members,
-            snapshot,
-            now,
-            seed,
-            config: options,
-            engine,
-            is_hosted,
-        } = setup;
-        let options = Arc::new(options);
-        let Recovered { mut outline, mut notes, is_substitute, .. } = recovered;
+        let ReplicaSetup { identity, initial_members, snapshot, now, seed, config, engine, is_hosted } =
+            setup;
+        let config = Arc::new(config);
+        let Recovered { outline: mut summary, notes: mut warnings, is_substitute, .. } = recovered;
         let (node, timing, flow, mut effects) =
-            (identity.node, options.timing(), options.flow(), Effects::new());
+            (identity.node, config.timing(), config.flow(), Effects::new());
         let setup =
             Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
-        let origin = StoredOrigin::recover(&mut outline, node)?;
-        begin_behind_snapshot(&mut outline, snapshot.as_ref(), &mut effects);
+        let origin = StoredOrigin::recover(&mut summary, node)?;
+        begin_behind_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
         // The snapshot of a backup has no store IDs. The bootstrap records them in the log at the same index.
-        let snapshot = snapshot.map(|mark| match &outline.snapshot {
+        let snapshot = snapshot.map(|mark| match &summary.snapshot {
             Some(logged) if logged.index == mark.index && mark.generation == Generation::ZERO => {
                 logged.clone()
             }
             _ => mark,
         });
-        let bootstrap = Bootstrap::of(&identity, &setup, &outline, snapshot.as_ref());
+        let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref());
         let bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
         match &bootstrap {
-            Some(bootstrap) => outline = bootstrap.outline().clone(),
-            None => begin(&mut outline, &initial_members, &mut effects),
+            Some(bootstrap) => summary = bootstrap.summary().clone(),
+            None => begin(&mut summary, &initial_members, &mut effects),
         }
-        note_membership(&outline, &initial_members, &mut notes);
-        let (marked, restored) = check_snapshot(identity.node, &outline, snapshot.as_ref())?;
-        let engine = E::recover(setup, &outline)?;
+        warn_of_other_members(&summary, &initial_members, &mut warnings);
+        let (marked, restored) = check_snapshot(identity.node, &summary, snapshot.as_ref())?;
+        let engine = E::recover(setup, &summary)?;
         let members = Members::recover(
             &identity,
-            &options,
+            &config,
             &initial_members,
-            &outline,
+            &summary,
             is_substitute,
             snapshot.as_ref(),
             bootstrap,
         );
         let mut replica = Self {
-            log: LogState::new(&options, engine.standing().commit, outline.compacted),
-            apply: Apply::recover(&options, restored),
-            requests: Requests::new(&identity, &options),
-            log_clock: Clocks::default(),
-            transfers: SnapshotTransfers::new(options.election_timeout_min),
+            log: LogState::new(&config, engine.standing().commit, summary.compacted),
+            apply: Apply::recover(&config, restored),
+            requests: Requests::new(&identity, &config),
+            log_clock: LogClock::default(),
+            transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
             defers_commit_notice: false,
@@ -106,12 +98,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             out: Outputs::default(),
             cx: Context {
                 is_hosted,
-                ..Context::new(identity, origin, options, E::CAPABILITIES, engine.standing(), now)
+                ..Context::new(identity, origin, config, E::CAPABILITIES, engine.standing(), now)
             },
             engine,
             effects,
         };
-        notes.into_iter().for_each(|note| replica.note(note));
+        warnings.into_iter().for_each(|warning| replica.cx.warn(warning));
         if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
             // The snapshot was complete, but the node stopped before the log recorded it.
             replica.step(Event::SnapshotReceived { from: node, mark });
@@ -124,26 +116,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 /// Writes the initial membership at index 0 of a new log. From then on the log is the source of the membership.
-fn begin<M>(outline: &mut LogSummary, initial_members: &Membership, effects: &mut Effects<M>) {
-    if outline.snapshot.is_none() {
+fn begin<M>(summary: &mut LogSummary, initial_members: &Membership, effects: &mut Effects<M>) {
+    if summary.snapshot.is_none() {
         let mark = SnapshotMark { membership: initial_members.clone(), ..SnapshotMark::default() };
         effects.write(Op::SnapshotMark(mark.clone()));
-        outline.snapshot = Some(mark);
+        summary.snapshot = Some(mark);
     }
 }
 
 /// Starts an empty log after the snapshot of an initial state. This repairs a crash between writing that snapshot and writing the log.
 fn begin_behind_snapshot<M>(
-    outline: &mut LogSummary,
+    summary: &mut LogSummary,
     snapshot: Option<&SnapshotMark>,
     effects: &mut Effects<M>,
 ) {
     let is_initial = |mark: &&SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
-    if let Some(mark) = snapshot.filter(is_initial).filter(|_| *outline == LogSummary::default()) {
+    if let Some(mark) = snapshot.filter(is_initial).filter(|_| *summary == LogSummary::default()) {
         for op in
             [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
         {
-            outline.replay(&op);
+            summary.replay(&op);
             effects.write(op);
         }
     }
@@ -152,10 +144,10 @@ fn begin_behind_snapshot<M>(
 /// Returns the snapshot index that the log records, and the index of the newest snapshot. Fails if the snapshot is older.
 fn check_snapshot(
     node: NodeId,
-    outline: &LogSummary,
+    summary: &LogSummary,
     snapshot: Option<&SnapshotMark>,
 ) -> Result<(Index, Index), StartError> {
-    let marked = outline.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
+    let marked = summary.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
     let restored = snapshot.map_or(Index::ZERO, |mark| mark.index);
     if restored < marked {
         return Err(StartError::snapshot_missing(node, marked, restored));
@@ -164,9 +156,9 @@ fn check_snapshot(
 }
 
 /// Adds a warning if the configured initial members differ from the membership in the log.
-fn note_membership(outline: &LogSummary, initial_members: &Membership, notes: &mut Vec<String>) {
-    let newest = outline.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
-    let in_log = newest.or_else(|| outline.snapshot.as_ref().map(|mark| mark.membership.clone()));
+fn warn_of_other_members(summary: &LogSummary, initial_members: &Membership, warnings: &mut Vec<String>) {
+    let newest = summary.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
+    let in_log = newest.or_else(|| summary.snapshot.as_ref().map(|mark| mark.membership.clone()));
     // A node that waits to be added was given no members.
     let differs = |in_log: &Membership| {
         !initial_members.voters().is_empty() && !in_log.has_same_members(initial_members)
@@ -175,7 +167,7 @@ fn note_membership(outline: &LogSummary, initial_members: &Membership, notes: &m
         let ids = |membership: &Membership| {
             membership.members().map(|node| node.to_string()).collect::<Vec<_>>().join(", ")
         };
-        notes.push(format!(
+        warnings.push(format!(
             "the members given ({}) differ from those in the log ({}); the log counts",
             ids(initial_members),
             ids(&in_log)

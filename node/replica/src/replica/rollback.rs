@@ -23,7 +23,7 @@ use crate::replica::Replica;
 use crate::replica::context::Context;
 
 /// A suspicion ends after this number of election timeouts, because the peer may have been replaced by a release that cannot respond.
-const DOUBT_TIMEOUTS: u32 = 10;
+const SUSPICION_TIMEOUTS: u32 = 10;
 
 /// This node's history, and the states that it has seen of its peers.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ struct Peer {
     store: StoreId,
     /// The highest state that `store` has asserted.
     seen: DurableState,
-    doubted_until: Time,
+    suspected_until: Time,
     /// Whether the peer has been sent this node's history on the current connection.
     has_history: bool,
     /// The durable commit index when the history was last sent, and the earliest time to repeat it.
@@ -106,7 +106,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(state) = message.asserts() {
             history.assert(state);
         }
-        let proposes = matches!(self.cx.standing.role, Role::Leader | Role::Peer);
+        let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
         let is_due = self.rollback.peers.get(&to).is_none_or(|peer| {
             !peer.has_history
                 || proposes
@@ -123,7 +123,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn witness(&mut self, from: NodeId, store: StoreId, message: &E::Message) -> bool {
         let now = self.cx.now;
         let peer = self.witnessed(from, store);
-        if now < peer.doubted_until {
+        if now < peer.suspected_until {
             let seen = peer.seen;
             send_states(from, store, &[seen], &mut self.cx);
             return false;
@@ -138,14 +138,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(super) fn history_received(&mut self, from: NodeId, store: StoreId, body: Attachment) {
         let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
-            return self.note(format!("node {from} sent an invalid history of its disk"));
+            return self.cx.warn(format!("node {from} sent an invalid history of its disk"));
         };
-        let doubted_until = self.cx.now + self.cx.options.election_timeout_max * DOUBT_TIMEOUTS;
+        let suspected_until = self.cx.now + self.cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
         let peer = self.witnessed(from, store);
         if (History { recovered, first, last }).explains(peer.seen) {
-            (peer.seen, peer.doubted_until) = (peer.seen.max(last), Time::ZERO);
+            (peer.seen, peer.suspected_until) = (peer.seen.max(last), Time::ZERO);
         } else {
-            peer.doubted_until = doubted_until;
+            peer.suspected_until = suspected_until;
             let seen = peer.seen;
             send_states(from, store, &[seen], &mut self.cx);
         }
@@ -157,7 +157,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // The witness may have seen an earlier disk of this node.
         let Some(history) = self.rollback.history.filter(|_| store == self.cx.identity.store) else { return };
         let Some([seen]) = decode_states(body.into_bytes()) else {
-            return self.note(format!("node {witness} sent an invalid state of this node's disk"));
+            return self.cx.warn(format!("node {witness} sent an invalid state of this node's disk"));
         };
         if history.explains(seen) {
             return self.send_history(witness);
@@ -177,7 +177,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let states = [history.recovered, history.first, history.last];
         send_states(to, self.cx.identity.store, &states, &mut self.cx);
         // A host has too many groups to add a message for each heartbeat.
-        let timing = self.cx.options.timing();
+        let timing = self.cx.config.timing();
         let report_at =
             self.cx.now + if self.cx.is_hosted { timing.election_timeout_min } else { timing.heartbeat };
         let peer = self.rollback_peer(to);
@@ -189,7 +189,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn witnessed(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
         let peer = self.rollback_peer(node);
         if peer.store != store {
-            (peer.store, peer.seen, peer.doubted_until) = (store, DurableState::default(), Time::ZERO);
+            (peer.store, peer.seen, peer.suspected_until) = (store, DurableState::default(), Time::ZERO);
         }
         peer
     }

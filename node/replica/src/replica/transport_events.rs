@@ -19,7 +19,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn arrival(&mut self, now: Time, wall: LogTime, arrival: TransportEvent) {
         (self.cx.now, self.cx.wall) = (now, wall);
         if let TransportEvent::Frame { from: peer, .. } | TransportEvent::Connected(peer) = &arrival {
-            self.requests.forwarding.hears(*peer);
+            self.requests.forwarding.set_reachable(*peer);
         }
         if let TransportEvent::Connected(peer) = &arrival {
             self.rollback.connected(*peer, &mut self.cx);
@@ -30,26 +30,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.query_store(peer, &mut self.cx);
             }
             TransportEvent::Connected(peer) => {
-                self.members.versions.meet(now);
+                self.members.versions.peer_connected(now);
                 self.members.before_log.send_checksum(peer, &mut self.cx);
                 if self.members.lacks_handshake(peer, self.engine.membership(), &self.cx) {
                     self.members.query_store(peer, &mut self.cx);
                 }
-                self.transfers.sending.is_within_reach(now, peer, true);
+                self.transfers.sending.set_reachable(now, peer, true);
                 // On a host, the host chooses which voter campaigns first.
-                if !self.cx.is_hosted || self.cx.standing.leader.is_some() {
+                if !self.cx.is_hosted || self.cx.engine_status.leader.is_some() {
                     self.step(Event::Connected(peer));
                 }
             }
             TransportEvent::Unreachable(peer) => {
-                self.transfers.sending.is_within_reach(now, peer, false);
-                self.transfers.lose_delegate(peer, &mut self.cx);
-                self.requests.forwarding.lose(peer, &self.cx);
-                self.members.versions.lose(now, peer);
-                self.members.peers.records.lose(peer);
+                self.transfers.sending.set_reachable(now, peer, false);
+                self.transfers.delegate_unreachable(peer, &mut self.cx);
+                self.requests.forwarding.set_unreachable(peer, &self.cx);
+                self.members.versions.peer_unreachable(now, peer);
+                self.members.peers.records.peer_unreachable(peer);
                 self.step(Event::Unreachable(peer));
             }
-            TransportEvent::Refused { reason, .. } => self.note(reason),
+            TransportEvent::Refused { reason, .. } => self.cx.warn(reason),
             _ => {}
         }
     }
@@ -57,7 +57,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn frame(&mut self, from: NodeId, frame: Frame) {
         let (store, message, attachment) = match PeerMessage::open(frame) {
             Ok(opened) => opened,
-            Err(error) => return self.note(format!("node {from} sent an invalid frame: {error}")),
+            Err(error) => return self.cx.warn(format!("node {from} sent an invalid frame: {error}")),
         };
         match message {
             PeerMessage::Engine(message)
@@ -77,12 +77,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         message: PeerMessage<E::Message>,
         attachment: Attachment,
     ) {
-        let (in_force, cx) = (self.engine.membership(), &mut self.cx);
+        let (effective, cx) = (self.engine.membership(), &mut self.cx);
         match message {
             PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
                 match Hello::of(attachment) {
                     Ok(hello) => self.handshake_message(from, store, &message, hello),
-                    Err(_) => self.note(format!("node {from} sent an invalid frame: its hello is cut short")),
+                    Err(_) => {
+                        self.cx.warn(format!("node {from} sent an invalid frame: its hello is cut short"));
+                    }
                 }
             }
             PeerMessage::GivenState(checksum) => match &mut self.members.bootstrap {
@@ -92,14 +94,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::DurableStates { of } if of != store => {
                 self.seen_state_received(from, of, attachment);
             }
-            PeerMessage::Readmit { lost } => self.members.readmit(from, lost, store, in_force, cx),
-            _ if self.members.is_steady() && in_force.store(from) == Some(store) => {
+            PeerMessage::Readmit { lost } => self.members.readmit(from, lost, store, effective, cx),
+            _ if self.members.is_steady() && effective.store(from) == Some(store) => {
                 self.member_message(from, store, message, attachment);
             }
             // A store that is still bootstrapping ignores the messages between members.
             _ if self.members.bootstrap.is_some() => {}
-            message if self.members.is_of_cluster(from, store, in_force, cx) => {
-                if self.members.admits(from, store, in_force, cx) {
+            message if self.members.is_of_cluster(from, store, effective, cx) => {
+                if self.members.admits(from, store, effective, cx) {
                     self.record_store(from, store);
                     self.member_message(from, store, message, attachment);
                 }
@@ -109,15 +111,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.members.query_store(from, cx);
                 }
                 if let PeerMessage::Forward { generation } = message
-                    && in_force.contains(from)
-                    && in_force.store(from).is_none()
+                    && effective.contains(from)
+                    && effective.store(from).is_none()
                 {
                     return self.refuse_forwarded(generation, from, attachment);
                 }
                 // Versions before 0.1.2 may not respond to a handshake, but must learn that their store is rejected.
-                let is_checked = cx.origin.get().is_none() || in_force.store(from).is_none();
+                let is_checked = cx.origin.get().is_none() || effective.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
-                if is_checked && self.members.admits(from, store, in_force, cx) && message.is_discovery() {
+                if is_checked && self.members.admits(from, store, effective, cx) && message.is_discovery() {
                     self.member_message(from, store, message, attachment);
                 }
             }
@@ -172,7 +174,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         attachment: Attachment,
     ) {
         let own = self.cx.identity.incarnation;
-        let (in_force, cx) = (self.engine.membership(), &mut self.cx);
+        let (effective, cx) = (self.engine.membership(), &mut self.cx);
         match message {
             PeerMessage::Engine(message) => self.engine_message(from, store, message, attachment),
             PeerMessage::Forward { generation } => self.forwarded(generation, from, attachment),
@@ -191,12 +193,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 let mut is_for_this_one = incarnation == own;
                 is_for_this_one |= mutated("node/answer-to-an-earlier-life");
                 if is_for_this_one {
-                    self.requests.reads.answered(self.cx.now, id, index);
+                    self.requests.reads.response_received(self.cx.now, id, index);
                 }
             }
             PeerMessage::AdminRequest { generation, incarnation, sequence, request } => {
                 let proposal = ProposalId { node: from, incarnation, sequence };
-                self.take_admin_request(generation, proposal, &request);
+                self.handle_forwarded_admin_request(generation, proposal, &request);
             }
             PeerMessage::AdminRequestEnded { incarnation, sequence, outcome } => {
                 if incarnation == own {
@@ -215,11 +217,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             PeerMessage::DurableStates { .. } => self.history_received(from, store, attachment),
-            PeerMessage::MembersWanted => self.members.peers.send_addresses(from, in_force, cx),
-            PeerMessage::Members(members) => self.members.peers.hear(from, &members, in_force, cx),
-            PeerMessage::PayloadSchema(form) => self.members.versions.forms.learn(self.cx.now, from, form),
-            PeerMessage::Version { version, asks, form } => {
-                self.members.version_received(from, version, form, asks, cx);
+            PeerMessage::MembersWanted => self.members.peers.send_addresses(from, effective, cx),
+            PeerMessage::Members(members) => {
+                self.members.peers.addresses_received(from, &members, effective, cx);
+            }
+            PeerMessage::PayloadSchema(schema) => {
+                self.members.versions.schemas.record_schema(self.cx.now, from, schema);
+            }
+            PeerMessage::Version { version, asks, schema } => {
+                self.members.version_received(from, version, schema, asks, cx);
             }
             PeerMessage::StoreQuery
             | PeerMessage::Hello
@@ -246,7 +252,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
         if let Some(mut entries) = self.decode(from, attachment) {
             for entry in entries.drain(..) {
-                self.take_forwarded(generation, from, entry);
+                self.handle_forwarded_proposal(generation, from, entry);
             }
             self.buffers.entries = entries;
         }
@@ -270,7 +276,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let mut entries = std::mem::take(&mut self.buffers.entries);
         entries.clear();
         if let Err(error) = attachment.entries(&mut entries) {
-            self.note(format!("node {from} sent a damaged entry: {error}"));
+            self.cx.warn(format!("node {from} sent a damaged entry: {error}"));
             return None;
         }
         Some(entries)

@@ -8,17 +8,17 @@ use consensus_api::{NodeId, Time};
 use crate::status::SNAPSHOT_FAILED;
 
 /// Maximum number of warnings that are kept.
-const NOTES_MAX: usize = 32;
+const WARNINGS_MAX: usize = 32;
 /// Maximum number of log lines per [`LOG_WINDOW`] that differ only in numbers. An identical warning is logged only once per window.
-const ALIKE_MAX: usize = 8;
+const SIMILAR_LINES_MAX: usize = 8;
 /// Maximum number of log lines per [`LOG_WINDOW`].
 const LINES_MAX: usize = 64;
 /// The window of the rate limits.
-const SPAN: Duration = Duration::from_secs(60);
+const LOG_WINDOW: Duration = Duration::from_secs(60);
 
 /// The most recent warnings. A frequent warning evicts only warnings of its own kind, and is logged at a limited rate.
 #[derive(Debug, Default)]
-pub struct Notes {
+pub struct Warnings {
     texts: Vec<String>,
     /// The lines that were logged within the window, with their times.
     lines: Vec<(Time, String)>,
@@ -30,7 +30,7 @@ pub struct Notes {
     pub now: Time,
 }
 
-impl Notes {
+impl Warnings {
     /// Returns the kept warnings, with the newest last.
     pub fn texts(&self) -> &[String] {
         &self.texts
@@ -44,53 +44,54 @@ impl Notes {
     }
 
     /// Keeps a warning, and logs it unless the rate limit suppresses it.
-    pub fn note(&mut self, NodeId(node): NodeId, note: &str) {
-        match self.keep(note) {
-            Some(0) => tracing::warn!(node, "{note}"),
-            Some(withheld) => tracing::warn!(node, withheld, "{note}"),
+    pub fn warn(&mut self, NodeId(node): NodeId, warning: &str) {
+        match self.keep(warning) {
+            Some(0) => tracing::warn!(node, "{warning}"),
+            Some(withheld) => tracing::warn!(node, withheld, "{warning}"),
             None => {}
         }
     }
 
     /// Keeps a warning. If it should be logged, returns the number of warnings suppressed since the last log line.
-    fn keep(&mut self, note: &str) -> Option<u64> {
+    fn keep(&mut self, warning: &str) -> Option<u64> {
         self.count += 1;
-        let before = self.texts.iter().position(|text| text == note);
-        if let Some(old) = before.or_else(|| (self.texts.len() == NOTES_MAX).then(|| self.most_frequent())) {
+        let before = self.texts.iter().position(|text| text == warning);
+        if let Some(old) = before.or_else(|| (self.texts.len() == WARNINGS_MAX).then(|| self.most_frequent()))
+        {
             self.texts.remove(old);
         }
-        self.texts.push(note.to_owned());
+        self.texts.push(warning.to_owned());
         let now = self.now;
-        self.lines.retain(|(at, _)| now < *at + SPAN);
-        let is_new = self.lines.iter().all(|(_, line)| line != note);
-        if !is_new || self.lines.len() >= LINES_MAX || self.alike(note) >= ALIKE_MAX {
+        self.lines.retain(|(at, _)| now < *at + LOG_WINDOW);
+        let is_new = self.lines.iter().all(|(_, line)| line != warning);
+        if !is_new || self.lines.len() >= LINES_MAX || self.similar(warning) >= SIMILAR_LINES_MAX {
             self.withheld += 1;
             return None;
         }
-        self.lines.push((now, note.to_owned()));
+        self.lines.push((now, warning.to_owned()));
         Some(mem::take(&mut self.withheld))
     }
 
     /// Returns the number of log lines of the same kind within the window.
-    fn alike(&self, note: &str) -> usize {
-        let kind = kind_of(note);
+    fn similar(&self, warning: &str) -> usize {
+        let kind = kind_of(warning);
         self.lines.iter().filter(|(_, line)| kind_of(line) == kind).count()
     }
 
     /// Returns the position of the oldest warning of the most frequent kind.
     fn most_frequent(&self) -> usize {
         let kinds: Vec<String> = self.texts.iter().map(|text| kind_of(text)).collect();
-        let alike = |at: usize| kinds.iter().filter(|kind| **kind == kinds[at]).count();
+        let similar = |at: usize| kinds.iter().filter(|kind| **kind == kinds[at]).count();
         // `max_by_key` returns the last maximum, so iterate from the newest to the oldest.
         let displaceable = (0..kinds.len()).rev().filter(|at| !self.texts[*at].starts_with(SNAPSHOT_FAILED));
-        displaceable.max_by_key(|at| alike(*at)).unwrap_or_default()
+        displaceable.max_by_key(|at| similar(*at)).unwrap_or_default()
     }
 }
 
 /// Returns the kind of a warning: its text without numbers, except for node IDs.
-fn kind_of(note: &str) -> String {
-    let (mut kind, mut is_of_node) = (String::with_capacity(note.len()), false);
-    for letter in note.chars() {
+fn kind_of(warning: &str) -> String {
+    let (mut kind, mut is_of_node) = (String::with_capacity(warning.len()), false);
+    for letter in warning.chars() {
         if !letter.is_ascii_digit() {
             kind.push(letter);
             is_of_node = kind.ends_with("node ");
@@ -107,34 +108,34 @@ mod tests {
 
     #[test]
     fn a_note_that_is_repeated_is_kept_once_and_logged_once_in_a_while() {
-        let mut notes = Notes::default();
-        assert_eq!(notes.keep("the log was cut at byte 7"), Some(0));
+        let mut warnings = Warnings::default();
+        assert_eq!(warnings.keep("the log was cut at byte 7"), Some(0));
         for again in 0..100 {
-            assert_eq!(notes.keep("node 3 takes no frame as large").is_some(), again == 0);
+            assert_eq!(warnings.keep("node 3 takes no frame as large").is_some(), again == 0);
         }
-        assert_eq!(notes.texts(), ["the log was cut at byte 7", "node 3 takes no frame as large"]);
-        notes.now = Time::ZERO + SPAN;
-        assert_eq!(notes.keep("node 3 takes no frame as large"), Some(99));
-        assert_eq!(notes.count, 102);
+        assert_eq!(warnings.texts(), ["the log was cut at byte 7", "node 3 takes no frame as large"]);
+        warnings.now = Time::ZERO + LOG_WINDOW;
+        assert_eq!(warnings.keep("node 3 takes no frame as large"), Some(99));
+        assert_eq!(warnings.count, 102);
     }
 
     #[test]
     fn snapshot_failure_outlasts_other_notes() {
-        let mut notes = Notes::default();
-        notes.keep(SNAPSHOT_FAILED);
-        (0..100).for_each(|node| _ = notes.keep(&format!("node {node} was refused")));
-        assert_eq!(notes.texts()[0], SNAPSHOT_FAILED);
+        let mut warnings = Warnings::default();
+        warnings.keep(SNAPSHOT_FAILED);
+        (0..100).for_each(|node| _ = warnings.keep(&format!("node {node} was refused")));
+        assert_eq!(warnings.texts()[0], SNAPSHOT_FAILED);
     }
 
     #[test]
     fn notes_of_one_kind_push_out_no_others() {
-        let mut notes = Notes::default();
-        notes.keep("the log was cut at byte 7");
-        let logged = (0..1000).filter(|at| notes.keep(&format!("a damaged entry {at}")).is_some()).count();
-        assert_eq!(logged, ALIKE_MAX);
-        notes.keep("node 2 was refused");
-        assert_eq!(notes.texts().len(), NOTES_MAX);
-        assert_eq!(notes.texts()[0], "the log was cut at byte 7");
-        assert_eq!(notes.texts()[NOTES_MAX - 2..], ["a damaged entry 999", "node 2 was refused"]);
+        let mut warnings = Warnings::default();
+        warnings.keep("the log was cut at byte 7");
+        let logged = (0..1000).filter(|at| warnings.keep(&format!("a damaged entry {at}")).is_some()).count();
+        assert_eq!(logged, SIMILAR_LINES_MAX);
+        warnings.keep("node 2 was refused");
+        assert_eq!(warnings.texts().len(), WARNINGS_MAX);
+        assert_eq!(warnings.texts()[0], "the log was cut at byte 7");
+        assert_eq!(warnings.texts()[WARNINGS_MAX - 2..], ["a damaged entry 999", "node 2 was refused"]);
     }
 }

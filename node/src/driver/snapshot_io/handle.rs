@@ -7,41 +7,41 @@ use consensus_api::{NodeId, Time};
 use futures::channel::mpsc::UnboundedSender;
 use tokio::task::JoinHandle;
 
-use crate::driver::snapshot_io::ChunkOrder;
+use crate::driver::snapshot_io::ChunkRequest;
 
 /// Time without a chunk after which an incoming snapshot is closed. The peer can resume the transfer later.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The driver's handle to the snapshot I/O task. It tracks the open snapshots, because their files occupy disk space even after a newer
 /// snapshot has replaced them.
 #[derive(Debug)]
-pub(crate) struct ChunkOrders {
-    orders: UnboundedSender<ChunkOrder>,
+pub(crate) struct SnapshotIoHandle {
+    requests: UnboundedSender<ChunkRequest>,
     task: JoinHandle<()>,
     sending: BTreeSet<NodeId>,
     /// The senders of incoming snapshots, with the time of their last chunk.
     receiving: BTreeMap<NodeId, Time>,
 }
 
-impl ChunkOrders {
-    pub(crate) const fn new(orders: UnboundedSender<ChunkOrder>, task: JoinHandle<()>) -> Self {
-        Self { orders, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
+impl SnapshotIoHandle {
+    pub(crate) const fn new(requests: UnboundedSender<ChunkRequest>, task: JoinHandle<()>) -> Self {
+        Self { requests, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
     }
 
     /// Ends the task, and waits until it has closed all snapshots.
     pub(crate) async fn end(self) {
-        drop(self.orders);
+        drop(self.requests);
         let _ = self.task.await;
     }
 
-    pub(crate) fn send(&mut self, now: Time, order: ChunkOrder) {
-        match &order {
-            ChunkOrder::Read(read) => drop(self.sending.insert(read.to)),
-            ChunkOrder::Write(write) => drop(self.receiving.insert(write.from, now)),
-            ChunkOrder::Sent(_) | ChunkOrder::Silent(_) => {}
+    pub(crate) fn send(&mut self, now: Time, request: ChunkRequest) {
+        match &request {
+            ChunkRequest::Read(read) => drop(self.sending.insert(read.to)),
+            ChunkRequest::Write(write) => drop(self.receiving.insert(write.from, now)),
+            ChunkRequest::CloseOutgoing(_) | ChunkRequest::CloseIncoming(_) => {}
         }
         // The task outlives this handle unless it panics, and it reports a panic.
-        let _ = self.orders.unbounded_send(order);
+        let _ = self.requests.unbounded_send(request);
     }
 
     /// Closes the snapshots whose transfers have ended, or whose senders have timed out.
@@ -49,20 +49,20 @@ impl ChunkOrders {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;
         }
-        let Self { orders, sending, receiving, .. } = self;
+        let Self { requests, sending, receiving, .. } = self;
         sending.retain(|to| {
-            let goes_on = is_sending(*to);
-            if !goes_on {
-                let _ = orders.unbounded_send(ChunkOrder::Sent(*to));
+            let is_active = is_sending(*to);
+            if !is_active {
+                let _ = requests.unbounded_send(ChunkRequest::CloseOutgoing(*to));
             }
-            goes_on
+            is_active
         });
         receiving.retain(|from, last| {
-            let goes_on = now < *last + SILENCE_MAX;
-            if !goes_on {
-                let _ = orders.unbounded_send(ChunkOrder::Silent(*from));
+            let is_active = now < *last + IDLE_TIMEOUT;
+            if !is_active {
+                let _ = requests.unbounded_send(ChunkRequest::CloseIncoming(*from));
             }
-            goes_on
+            is_active
         });
     }
 }
@@ -79,16 +79,16 @@ mod tests {
     fn a_snapshot_is_closed_once_its_transfer_has_ended() {
         let (sender, mut taken) = unbounded();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let mut orders = ChunkOrders::new(sender, runtime.spawn(async {}));
+        let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
         for to in [2, 3].map(NodeId) {
-            orders.send(Time(0), ChunkOrder::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
+            handle.send(Time(0), ChunkRequest::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
             taken.try_recv().expect("it is on its way");
         }
-        orders.close(Time(1), |_| true);
+        handle.close(Time(1), |_| true);
         assert!(taken.try_recv().is_err());
-        orders.close(Time(2), |to| to != NodeId(3));
-        assert!(matches!(taken.try_recv(), Ok(ChunkOrder::Sent(NodeId(3)))));
-        orders.close(Time(3), |to| to != NodeId(3));
+        handle.close(Time(2), |to| to != NodeId(3));
+        assert!(matches!(taken.try_recv(), Ok(ChunkRequest::CloseOutgoing(NodeId(3)))));
+        handle.close(Time(3), |to| to != NodeId(3));
         assert!(taken.try_recv().is_err(), "once is enough");
     }
 }

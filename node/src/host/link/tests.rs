@@ -15,21 +15,21 @@ const ROUNDS_MAX: usize = 3;
 struct Model {
     links: [Link; 2],
     /// Each signal with its receiver's position. A host heartbeat also has the records that its sender had at the time.
-    signals: Vec<(usize, Signal, Listed)>,
+    signals: Vec<(usize, Signal, Records)>,
     /// The records that the replicas of the following host were notified of.
-    told: Listed,
+    notified: Records,
     now: Time,
     restarts: u64,
 }
 
-type Listed = BTreeSet<(GroupId, Generation)>;
+type Records = BTreeSet<(GroupId, Generation)>;
 
-fn listed(list: &List) -> Listed {
-    list.groups.iter().map(|(group, listing)| (*group, listing.generation)).collect()
+fn records_of(records: &RecordSet) -> Records {
+    records.groups.iter().map(|(group, record)| (*group, record.generation)).collect()
 }
 
-fn listing(round: u64) -> Listing {
-    Listing {
+fn record(round: u64) -> QuiescenceRecord {
+    QuiescenceRecord {
         generation: Generation::new(round, NodeId(1)),
         commit: Index(1),
         program: 0,
@@ -41,8 +41,9 @@ impl Model {
     /// Returns a model in which group 1 is quiescent.
     fn new() -> Self {
         let links = [Link::new(1 << 20), Link::new(2 << 20)];
-        let mut model = Self { links, signals: Vec::new(), told: Listed::new(), now: Time(1), restarts: 0 };
-        model.change(|link| Some(link.list(GroupId(1), listing(1))));
+        let mut model =
+            Self { links, signals: Vec::new(), notified: Records::new(), now: Time(1), restarts: 0 };
+        model.change(|link| Some(link.publish(GroupId(1), record(1))));
         model.settle();
         model
     }
@@ -52,36 +53,40 @@ impl Model {
     }
 
     fn send(&mut self, from: usize, signal: Signal) {
-        let listed =
-            if matches!(signal, Signal::Pulse(_)) { listed(&self.links[from].led) } else { Listed::new() };
-        self.signals.push((1 - from, signal, listed));
+        let records_of = if matches!(signal, Signal::HostHeartbeat(_)) {
+            records_of(&self.links[from].led)
+        } else {
+            Records::new()
+        };
+        self.signals.push((1 - from, signal, records_of));
     }
 
-    fn pulse(&mut self, from: usize) {
-        let pulse = self.links[from].pulse();
-        self.send(from, pulse);
+    fn send_heartbeat(&mut self, from: usize) {
+        let heartbeat = self.links[from].next_heartbeat();
+        self.send(from, heartbeat);
     }
 
-    fn deliver(&mut self, (to, signal, of_sender): (usize, Signal, Listed)) {
-        let (is_pulse, mut consequences) = (matches!(signal, Signal::Pulse(_)), Vec::new());
-        self.links[to].hear(self.now, signal, &mut consequences);
-        if is_pulse && self.links[to].mismatches == 0 {
+    fn deliver(&mut self, (to, signal, of_sender): (usize, Signal, Records)) {
+        let (is_heartbeat, mut actions) = (matches!(signal, Signal::HostHeartbeat(_)), Vec::new());
+        self.links[to].handle_signal(self.now, signal, &mut actions);
+        if is_heartbeat && self.links[to].mismatches == 0 {
             assert_eq!(
-                listed(&self.links[to].followed),
+                records_of(&self.links[to].followed),
                 of_sender,
                 "a pulse vouches only for what its sender had listed"
             );
         }
-        self.draw(to, consequences);
+        self.execute(to, actions);
     }
 
-    fn draw(&mut self, at: usize, consequences: Vec<Consequence>) {
-        for consequence in consequences {
-            match consequence {
-                Consequence::Send(signal) => self.send(at, signal),
-                Consequence::Check(group) | Consequence::Unlisted(group, _) if at == 1 => {
-                    self.told.retain(|(told, _)| *told != group);
-                    self.told.extend(self.links[1].listing(group).map(|listing| (group, listing.generation)));
+    fn execute(&mut self, at: usize, actions: Vec<LinkAction>) {
+        for action in actions {
+            match action {
+                LinkAction::Send(signal) => self.send(at, signal),
+                LinkAction::Check(group) | LinkAction::RecordRemoved(group, _) if at == 1 => {
+                    self.notified.retain(|(notified, _)| *notified != group);
+                    self.notified
+                        .extend(self.links[1].record(group).map(|record| (group, record.generation)));
                 }
                 _ => {}
             }
@@ -92,39 +97,39 @@ impl Model {
         self.restarts += 1;
         self.links[at] = Link::new((2 + self.restarts) << 20);
         if at == 1 {
-            self.told.clear();
+            self.notified.clear();
         }
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
         for at in 0..2 {
-            let mut consequences = Vec::new();
-            self.links[at].pass(self.now, TIMEOUT, &mut consequences);
-            self.draw(at, consequences);
+            let mut actions = Vec::new();
+            self.links[at].check_timeouts(self.now, TIMEOUT, &mut actions);
+            self.execute(at, actions);
         }
     }
 
-    fn is_well(&self) -> bool {
+    fn has_converged(&self) -> bool {
         let [leads, follows] = &self.links;
-        listed(&leads.led) == self.told
-            && follows.vouched_at == self.now
-            && follows.trust == Trust::Vouched
-            && leads.answered_at == Some(self.now)
+        records_of(&leads.led) == self.notified
+            && follows.confirmed_at == self.now
+            && follows.state == LinkState::Confirmed
+            && leads.echoed_at == Some(self.now)
     }
 
     /// Runs fault-free rounds until the hosts have converged.
     fn settle(&mut self) {
         for _ in 0..=ROUNDS_MAX {
-            self.pass(TIMEOUT / 10);
+            self.advance(TIMEOUT / 10);
             for from in [0, 1] {
-                self.pulse(from);
+                self.send_heartbeat(from);
                 while !self.signals.is_empty() {
                     let next = self.signals.remove(0);
                     self.deliver(next);
                 }
             }
-            if self.is_well() {
+            if self.has_converged() {
                 return;
             }
         }
@@ -139,13 +144,13 @@ impl Model {
             model
         };
         let mut next = vec![
-            after(&|model| model.change(|link| link.unlist(GroupId(1)))),
-            after(&|model| model.change(|link| Some(link.list(GroupId(1), listing(2))))),
-            after(&|model| model.change(|link| Some(link.list(GroupId(2), listing(1))))),
-            after(&|model| model.pass(TIMEOUT)),
+            after(&|model| model.change(|link| link.withdraw(GroupId(1)))),
+            after(&|model| model.change(|link| Some(link.publish(GroupId(1), record(2))))),
+            after(&|model| model.change(|link| Some(link.publish(GroupId(2), record(1))))),
+            after(&|model| model.advance(TIMEOUT)),
         ];
         for at in 0..2 {
-            next.push(after(&|model| model.pulse(at)));
+            next.push(after(&|model| model.send_heartbeat(at)));
             next.extend((self.restarts < 1).then(|| after(&|model| model.restart(at))));
         }
         for at in 0..self.signals.len() {
@@ -166,12 +171,16 @@ fn search(start: Model, steps: usize) -> usize {
     for _ in 0..steps {
         level = level.iter().flat_map(Model::next).filter(|model| seen.insert(model.clone())).collect();
         for model in &level {
-            assert_eq!(listed(&model.links[1].followed), model.told, "the replicas are told of every change");
+            assert_eq!(
+                records_of(&model.links[1].followed),
+                model.notified,
+                "the replicas are told of every change"
+            );
             model.clone().settle();
             let mut cut = model.clone();
-            cut.pass(TIMEOUT);
+            cut.advance(TIMEOUT);
             assert!(
-                cut.links[1].trust == Trust::Silent && cut.links[0].answered_at.is_none(),
+                cut.links[1].state == LinkState::TimedOut && cut.links[0].echoed_at.is_none(),
                 "silence is noticed"
             );
         }
@@ -180,38 +189,38 @@ fn search(start: Model, steps: usize) -> usize {
 }
 
 /// Returns a model with a full resync in flight to a follower that has missed a change.
-fn amid_a_roll() -> Model {
+fn during_resync() -> Model {
     let mut model = Model::new();
-    model.links[0].list(GroupId(2), listing(1));
+    model.links[0].publish(GroupId(2), record(1));
     for from in [0, 0, 1] {
-        model.pulse(from);
-        let pulse = model.signals.remove(0);
-        model.deliver(pulse);
+        model.send_heartbeat(from);
+        let heartbeat = model.signals.remove(0);
+        model.deliver(heartbeat);
     }
-    assert_eq!(model.signals[0].1, Signal::RollBegins);
+    assert_eq!(model.signals[0].1, Signal::ResyncBegin);
     model
 }
 
 #[test]
 fn whatever_happens_to_signals_the_hosts_agree_again_within_a_few_pulses() {
-    assert!(search(Model::new(), 4) > 1_000 && search(amid_a_roll(), 3) > 1_000);
+    assert!(search(Model::new(), 4) > 1_000 && search(during_resync(), 3) > 1_000);
 }
 
 #[test]
 #[ignore = "takes long"]
 fn the_same_after_more_steps() {
-    println!("{} and {} states", search(Model::new(), 6), search(amid_a_roll(), 4));
+    println!("{} and {} states", search(Model::new(), 6), search(during_resync(), 4));
 }
 
 #[test]
 fn pulses_that_do_not_vouch_are_doubted_before_any_election() {
     let mut model = Model::new();
-    model.links[0].unlist(GroupId(1));
+    model.links[0].withdraw(GroupId(1));
     for _ in 0..5 {
-        assert_eq!(model.links[1].trust, Trust::Vouched);
-        let pulse = model.links[0].pulse();
-        model.deliver((1, pulse, Listed::new()));
-        model.pass(TIMEOUT / 10);
+        assert_eq!(model.links[1].state, LinkState::Confirmed);
+        let heartbeat = model.links[0].next_heartbeat();
+        model.deliver((1, heartbeat, Records::new()));
+        model.advance(TIMEOUT / 10);
     }
-    assert_eq!(model.links[1].trust, Trust::Doubted);
+    assert_eq!(model.links[1].state, LinkState::Unconfirmed);
 }

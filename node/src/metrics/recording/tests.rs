@@ -51,9 +51,9 @@ impl Recorder for Touches {
 fn a_count_is_touched_though_nothing_happens_for_a_week() {
     let recorder = Touches::default();
     with_local_recorder(&recorder, || {
-        let mut meter = Meter::new(&identity(), None);
+        let mut metrics = Metrics::new(&identity(), None);
         let minutes = (0..7 * 24 * 60).map(|minute| Time::ZERO + Duration::from_secs(60 * minute));
-        minutes.for_each(|now| meter.touch(now));
+        minutes.for_each(|now| metrics.touch(now));
     });
     assert_eq!(recorder.0.0.load(Ordering::Relaxed), 7 * 24 * 60);
 }

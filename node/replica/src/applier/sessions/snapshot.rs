@@ -15,19 +15,19 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use consensus_api::{Failure, Index, LogTime, SessionId};
 
-use crate::applier::sessions::{Limits, Remembered, Session, Sessions};
+use crate::applier::sessions::{CachedResponse, Limits, Session, Sessions};
 
 /// A snapshot of the session table.
 #[derive(Debug)]
-pub(crate) struct SessionsStored(BTreeMap<SessionId, Arc<Session>>);
+pub(crate) struct SessionsSnapshot(BTreeMap<SessionId, Arc<Session>>);
 
 /// The length that marks a response which is not cached.
 const TOO_LARGE: u32 = u32::MAX;
 
 impl Sessions {
     /// Takes a snapshot of the table. The responses are shared, not copied.
-    pub(crate) fn store(&self) -> SessionsStored {
-        SessionsStored(self.table.clone())
+    pub(crate) fn store(&self) -> SessionsSnapshot {
+        SessionsSnapshot(self.table.clone())
     }
 
     /// Reads a table that [`SessionsSnapshot::write_to`] wrote.
@@ -48,22 +48,23 @@ impl Sessions {
         let mut sessions = Self::new(limits);
         while bytes.has_remaining() {
             let (id, session) = decode(&mut bytes).map_err(|_| broken())?;
-            sessions.answers_bytes += session.answers.values().map(Remembered::cost_bytes).sum::<usize>();
-            sessions.by_end.insert((session.ends, id));
+            sessions.responses_bytes +=
+                session.responses.values().map(CachedResponse::cost_bytes).sum::<usize>();
+            sessions.by_expiry.insert((session.expires_at, id));
             sessions.table.insert(id, Arc::new(session));
         }
         Ok(sessions)
     }
 }
 
-impl SessionsStored {
+impl SessionsSnapshot {
     /// Writes the sessions in the format that the module describes. Omits sessions that have expired by `time`, because a restored replica
     /// would remove them at once.
     ///
     /// # Errors
     /// The error of `out`.
     pub(crate) fn write_to(&self, time: LogTime, out: &mut dyn Write) -> io::Result<()> {
-        let lasting = || self.0.iter().filter(|(_, session)| session.ends >= time);
+        let lasting = || self.0.iter().filter(|(_, session)| session.expires_at >= time);
         let len: usize = lasting().map(|(_, session)| stored_len(session)).sum();
         out.write_all(&(len as u64).to_le_bytes())?;
         let mut scratch = Vec::new();
@@ -77,31 +78,31 @@ impl SessionsStored {
 }
 
 const SESSION_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
-const ANSWER_BYTES: usize = 8 + 4;
+const RESPONSE_BYTES: usize = 8 + 4;
 
 fn stored_len(session: &Session) -> usize {
-    let answer_len = |answer: &Remembered| match answer {
-        Remembered::Answer(answer) => ANSWER_BYTES + answer.len(),
-        Remembered::TooLarge => ANSWER_BYTES,
+    let response_len = |response: &CachedResponse| match response {
+        CachedResponse::Response(response) => RESPONSE_BYTES + response.len(),
+        CachedResponse::TooLarge => RESPONSE_BYTES,
     };
-    SESSION_BYTES + session.answers.values().map(answer_len).sum::<usize>()
+    SESSION_BYTES + session.responses.values().map(response_len).sum::<usize>()
 }
 
 fn encode(id: SessionId, session: &Session, out: &mut Vec<u8>) {
     out.put_u64_le(id.index.0);
     out.put_u32_le(id.offset);
     out.put_u64_le(session.idle_max_ms);
-    out.put_u64_le(session.ends.0);
+    out.put_u64_le(session.expires_at.0);
     out.put_u64_le(session.acknowledged);
-    out.put_u32_le(session.answers.len() as u32);
-    for (sequence, answer) in &session.answers {
+    out.put_u32_le(session.responses.len() as u32);
+    for (sequence, response) in &session.responses {
         out.put_u64_le(*sequence);
-        match answer {
-            Remembered::Answer(answer) => {
-                out.put_u32_le(answer.len() as u32);
-                out.put_slice(answer);
+        match response {
+            CachedResponse::Response(response) => {
+                out.put_u32_le(response.len() as u32);
+                out.put_slice(response);
             }
-            Remembered::TooLarge => out.put_u32_le(TOO_LARGE),
+            CachedResponse::TooLarge => out.put_u32_le(TOO_LARGE),
         }
     }
 }
@@ -109,23 +110,23 @@ fn encode(id: SessionId, session: &Session, out: &mut Vec<u8>) {
 fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
     let id = SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? };
     let idle_max_ms = from.try_get_u64_le()?;
-    let ends = LogTime(from.try_get_u64_le()?);
+    let expires_at = LogTime(from.try_get_u64_le()?);
     let acknowledged = from.try_get_u64_le()?;
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     for _ in 0..from.try_get_u32_le()? {
         let sequence = from.try_get_u64_le()?;
-        let remembered = match from.try_get_u32_le()? {
-            TOO_LARGE => Remembered::TooLarge,
+        let cached = match from.try_get_u32_le()? {
+            TOO_LARGE => CachedResponse::TooLarge,
             len => {
                 let (requested, available) = (len as usize, from.remaining());
                 if requested > available {
                     return Err(TryGetError { requested, available });
                 }
                 // Copy, so that a small response does not keep the whole buffer alive.
-                Remembered::Answer(Bytes::copy_from_slice(&from.split_to(requested)))
+                CachedResponse::Response(Bytes::copy_from_slice(&from.split_to(requested)))
             }
         };
-        answers.insert(sequence, remembered);
+        responses.insert(sequence, cached);
     }
-    Ok((id, Session { idle_max_ms, ends, acknowledged, answers }))
+    Ok((id, Session { idle_max_ms, expires_at, acknowledged, responses }))
 }

@@ -9,8 +9,8 @@ use super::*;
 
 const LIMITS: &Limits = &Limits {
     sessions_max: 3,
-    answers_bytes_max: 6 * ANSWER_OVERHEAD_BYTES,
-    answer_bytes_max: 100,
+    responses_bytes_max: 6 * RESPONSE_OVERHEAD_BYTES,
+    response_bytes_max: 100,
     window: 4,
     idle_max_ms: 50,
 };
@@ -19,7 +19,7 @@ const LIMITS: &Limits = &Limits {
 #[derive(Clone, Debug)]
 enum Step {
     Open { idle_max_ms: u64 },
-    Command { session: usize, sequence: u64, acknowledged: u64, answer_len: usize },
+    Command { session: usize, sequence: u64, acknowledged: u64, response_len: usize },
     Close { session: usize },
     Pass { millis: u64 },
     SnapshotAndRestore,
@@ -29,8 +29,8 @@ fn step() -> impl Strategy<Value = Step> {
     let command = (0..6_usize, 0..8_u64, 0..6_u64, 0..120_usize);
     prop_oneof![
         2 => (0..80_u64).prop_map(|idle_max_ms| Step::Open { idle_max_ms }),
-        10 => command.prop_map(|(session, sequence, acknowledged, answer_len)| Step::Command {
-            session, sequence, acknowledged, answer_len
+        10 => command.prop_map(|(session, sequence, acknowledged, response_len)| Step::Command {
+            session, sequence, acknowledged, response_len
         }),
         1 => (0..6_usize).prop_map(|session| Step::Close { session }),
         2 => (0..40_u64).prop_map(|millis| Step::Pass { millis }),
@@ -46,69 +46,69 @@ struct NaiveSession {
     idle_max_ms: u64,
     used: u64,
     acknowledged: u64,
-    answers: Vec<(u64, Option<Bytes>)>,
+    responses: Vec<(u64, Option<Bytes>)>,
 }
 
 impl NaiveSession {
-    fn ends(&self) -> (u64, SessionId) {
+    fn expires_at(&self) -> (u64, SessionId) {
         (self.used + self.idle_max_ms, self.id)
     }
 }
 
 impl Naive {
     fn bytes(&self) -> usize {
-        let answers = self.0.iter().flat_map(|session| &session.answers);
-        answers.map(|(_, answer)| 64 + answer.as_ref().map_or(0, Bytes::len)).sum()
+        let responses = self.0.iter().flat_map(|session| &session.responses);
+        responses.map(|(_, response)| 64 + response.as_ref().map_or(0, Bytes::len)).sum()
     }
 
-    fn first_to_end(&self, spared: Option<SessionId>) -> Option<usize> {
+    fn first_to_expire(&self, spared: Option<SessionId>) -> Option<usize> {
         let others = (0..self.0.len()).filter(|at| Some(self.0[*at].id) != spared);
-        others.min_by_key(|at| self.0[*at].ends())
+        others.min_by_key(|at| self.0[*at].expires_at())
     }
 
     fn expire(&mut self, now: u64) {
-        self.0.retain(|session| session.ends().0 >= now);
+        self.0.retain(|session| session.expires_at().0 >= now);
     }
 
     fn open(&mut self, id: SessionId, idle_max_ms: u64, now: u64) {
         self.expire(now);
         while self.0.len() >= LIMITS.sessions_max {
-            self.0.remove(self.first_to_end(None).unwrap());
+            self.0.remove(self.first_to_expire(None).unwrap());
         }
         let idle_max_ms = idle_max_ms.min(LIMITS.idle_max_ms);
-        self.0.push(NaiveSession { id, idle_max_ms, used: now, acknowledged: 0, answers: Vec::new() });
+        self.0.push(NaiveSession { id, idle_max_ms, used: now, acknowledged: 0, responses: Vec::new() });
     }
 
-    fn command(&mut self, id: SessionId, sequence: u64, acknowledged: u64, now: u64, new: &Bytes) -> Receipt {
+    fn command(&mut self, id: SessionId, sequence: u64, acknowledged: u64, now: u64, new: &Bytes) -> Lookup {
         self.expire(now);
-        let Some(at) = self.0.iter().position(|session| session.id == id) else { return Receipt::Unknown };
+        let Some(at) = self.0.iter().position(|session| session.id == id) else { return Lookup::Unknown };
         let session = &mut self.0[at];
         session.used = now;
         session.acknowledged = session.acknowledged.max(acknowledged);
         let acknowledged = session.acknowledged;
-        session.answers.retain(|(sequence, _)| *sequence >= acknowledged);
+        session.responses.retain(|(sequence, _)| *sequence >= acknowledged);
         if sequence < acknowledged {
-            return Receipt::Acknowledged;
+            return Lookup::Acknowledged;
         }
-        if let Some((_, answer)) = session.answers.iter().find(|(known, _)| *known == sequence) {
-            return answer.clone().map_or(Receipt::CarriedOut, Receipt::Repeated);
+        if let Some((_, response)) = session.responses.iter().find(|(known, _)| *known == sequence) {
+            return response.clone().map_or(Lookup::AppliedUncached, Lookup::Repeated);
         }
         if sequence >= acknowledged + LIMITS.window {
-            return Receipt::Refused(BEYOND_WINDOW);
+            return Lookup::Refused(BEYOND_WINDOW);
         }
-        let mut answer = Some(new.clone()).filter(|new| new.len() <= LIMITS.answer_bytes_max);
-        let cost = |answer: &Option<Bytes>| 64 + answer.as_ref().map_or(0, Bytes::len);
-        while self.bytes() + cost(&answer) > LIMITS.answers_bytes_max
-            && let Some(first) = self.first_to_end(Some(id))
+        let mut response = Some(new.clone()).filter(|new| new.len() <= LIMITS.response_bytes_max);
+        let cost = |response: &Option<Bytes>| 64 + response.as_ref().map_or(0, Bytes::len);
+        while self.bytes() + cost(&response) > LIMITS.responses_bytes_max
+            && let Some(first) = self.first_to_expire(Some(id))
         {
             self.0.remove(first);
         }
-        if self.bytes() + cost(&answer) > LIMITS.answers_bytes_max {
-            answer = None;
+        if self.bytes() + cost(&response) > LIMITS.responses_bytes_max {
+            response = None;
         }
         let session = self.0.iter_mut().find(|session| session.id == id).unwrap();
-        session.answers.push((sequence, answer));
-        Receipt::New
+        session.responses.push((sequence, response));
+        Lookup::New
     }
 }
 
@@ -128,7 +128,7 @@ proptest! {
     #[test]
     fn sessions_do_as_the_naive_model_and_carry_nothing_out_twice(steps in prop::collection::vec(step(), 1..120)) {
         let (mut sessions, mut naive) = (Sessions::new(LIMITS), Naive::default());
-        let (mut now, mut opened, mut carried_out) = (1_000, 0, BTreeSet::new());
+        let (mut now, mut opened, mut applied) = (1_000, 0, BTreeSet::new());
         for (count, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Open { idle_max_ms } => {
@@ -136,14 +136,14 @@ proptest! {
                     naive.open(id(opened), idle_max_ms, now);
                     opened += 1;
                 }
-                Step::Command { session, sequence, acknowledged, answer_len } => {
+                Step::Command { session, sequence, acknowledged, response_len } => {
                     let session = id(opened.saturating_sub(session));
-                    let answer = Bytes::from(vec![count as u8; answer_len]);
-                    let receipt = sessions.receive(session, sequence, acknowledged, LogTime(now));
-                    prop_assert_eq!(&receipt, &naive.command(session, sequence, acknowledged, now, &answer));
-                    if receipt == Receipt::New {
-                        prop_assert!(carried_out.insert((session, sequence)), "{session}: {sequence} again");
-                        sessions.remember(session, sequence, Some(answer));
+                    let response = Bytes::from(vec![count as u8; response_len]);
+                    let lookup = sessions.receive(session, sequence, acknowledged, LogTime(now));
+                    prop_assert_eq!(&lookup, &naive.command(session, sequence, acknowledged, now, &response));
+                    if lookup == Lookup::New {
+                        prop_assert!(applied.insert((session, sequence)), "{session}: {sequence} again");
+                        sessions.cache_response(session, sequence, Some(response));
                     }
                 }
                 Step::Close { session } => {
@@ -159,11 +159,11 @@ proptest! {
                     prop_assert_eq!(stored(&sessions), bytes, "the answers remembered are the same bytes");
                 }
             }
-            let markers = LIMITS.window as usize * ANSWER_OVERHEAD_BYTES;
-            prop_assert_eq!(sessions.answers_bytes, naive.bytes());
-            prop_assert!(sessions.answers_bytes <= LIMITS.answers_bytes_max + markers);
+            let markers = LIMITS.window as usize * RESPONSE_OVERHEAD_BYTES;
+            prop_assert_eq!(sessions.responses_bytes, naive.bytes());
+            prop_assert!(sessions.responses_bytes <= LIMITS.responses_bytes_max + markers);
             prop_assert!(sessions.table.len() <= LIMITS.sessions_max);
-            prop_assert_eq!(sessions.table.len(), sessions.by_end.len());
+            prop_assert_eq!(sessions.table.len(), sessions.by_expiry.len());
         }
     }
 
@@ -172,7 +172,7 @@ proptest! {
         let mut sessions = Sessions::new(LIMITS);
         sessions.open(id(0), 50, LogTime(0));
         sessions.receive(id(0), 0, 0, LogTime(0));
-        sessions.remember(id(0), 0, Some(Bytes::from_static(b"the answer")));
+        sessions.cache_response(id(0), 0, Some(Bytes::from_static(b"the answer")));
         let mut bytes = stored(&sessions);
         let at = at % bytes.len();
         prop_assert!(Sessions::restore(LIMITS, &mut &bytes[..at]).is_err());
@@ -185,9 +185,9 @@ proptest! {
 fn a_session_lives_as_long_as_it_is_used_and_ends_by_log_time() {
     let mut sessions = Sessions::new(LIMITS);
     sessions.open(id(0), 50, LogTime(0));
-    for turn in 1..=10 {
-        assert_eq!(sessions.receive(id(0), turn, turn, LogTime(turn * 50)), Receipt::New);
-        sessions.remember(id(0), turn, Some(Bytes::new()));
+    for sequence in 1..=10 {
+        assert_eq!(sessions.receive(id(0), sequence, sequence, LogTime(sequence * 50)), Lookup::New);
+        sessions.cache_response(id(0), sequence, Some(Bytes::new()));
     }
-    assert_eq!(sessions.receive(id(0), 11, 11, LogTime(551)), Receipt::Unknown);
+    assert_eq!(sessions.receive(id(0), 11, 11, LogTime(551)), Lookup::Unknown);
 }

@@ -85,15 +85,15 @@ fn a_member_that_is_too_old_is_refused_before_anything_that_it_cannot_read() {
 
 /// A state machine that cannot restore a snapshot which contains the byte 7.
 #[derive(Default)]
-struct Careless(Vec<u8>);
+struct RejectsSeven(Vec<u8>);
 
-impl Snapshot for Careless {
+impl Snapshot for RejectsSeven {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(&self.0)
     }
 }
 
-impl StateMachine for Careless {
+impl StateMachine for RejectsSeven {
     type Command = u64;
     type Response = u64;
     type Snapshot = Self;
@@ -119,10 +119,10 @@ impl StateMachine for Careless {
 
 #[test]
 fn a_snapshot_that_cannot_be_read_back_is_given_up_while_it_is_written() {
-    let mut applier = Applier::new(Careless::default(), voters(&[1]));
+    let mut applier = Applier::new(RejectsSeven::default(), voters(&[1]));
     for (index, add, reads) in [(1, 6, true), (2, 7, false)] {
         applier.apply(&adding(index, add), drop).unwrap();
-        let point = applier.snapshot().unwrap().proofread_any_size();
+        let point = applier.snapshot().unwrap().verify_any_size();
         let written = point.write_to(&mut Vec::new()).map_err(|error| error.to_string());
         let expected =
             "what the state machine wrote cannot be restored: it holds a 7; fix its snapshot() or restore()";

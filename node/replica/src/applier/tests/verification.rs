@@ -5,7 +5,7 @@ use std::io::Read;
 use consensus_api::{ApplyContext, Failure, Membership, SerdeSnapshot, StateMachine};
 
 use crate::applier::Applier;
-use crate::applier::verification::READ_BACK_BYTES_MAX;
+use crate::applier::verification::VERIFY_BYTES_MAX;
 
 /// A state machine whose snapshot has the given number of bytes and cannot be restored.
 struct Unreadable(usize);
@@ -36,9 +36,9 @@ fn snapshot_without_the_option_is_read_back_up_to_the_limit() {
         let point = Applier::new(Unreadable(bytes), Membership::default()).snapshot().unwrap();
         point.write_to(&mut std::io::sink())
     };
-    let refused = write(READ_BACK_BYTES_MAX - 8).unwrap_err();
+    let refused = write(VERIFY_BYTES_MAX - 8).unwrap_err();
     assert!(refused.to_string().contains("a field is missing"), "{refused}");
-    write(READ_BACK_BYTES_MAX).unwrap();
+    write(VERIFY_BYTES_MAX).unwrap();
 }
 
 #[test]

@@ -28,9 +28,9 @@ pub(crate) struct ClockReading {
 }
 
 /// The value of a read's `lease` byte that marks a clock query. Release 0.1.0 reads any nonzero value as `true`.
-const WANTED: u8 = 2;
+const CLOCK_QUERY_MARK: u8 = 2;
 /// Bit that is set in the read ID of a clock query. A member that treats the query as a read responds with that ID.
-const FOR_A_CLOCK: u64 = 1 << 63;
+const CLOCK_QUERY_BIT: u64 = 1 << 63;
 
 impl ClockMessage {
     pub(crate) const fn kind(&self) -> u8 {
@@ -45,8 +45,8 @@ impl ClockMessage {
         out.put_u64_le(incarnation.0);
         match self {
             Self::Query { .. } => {
-                out.put_u64_le(asked.0 | FOR_A_CLOCK);
-                out.put_u8(WANTED);
+                out.put_u64_le(asked.0 | CLOCK_QUERY_BIT);
+                out.put_u8(CLOCK_QUERY_MARK);
             }
             Self::Reading { reading, .. } => {
                 out.put_u64_le(asked.0);
@@ -61,7 +61,9 @@ impl ClockMessage {
 pub(crate) fn get_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (incarnation, id) = (Incarnation(from.try_get_u64_le()?), from.try_get_u64_le()?);
     Ok(match from.try_get_u8()? {
-        WANTED => PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: Time(id & !FOR_A_CLOCK) }),
+        CLOCK_QUERY_MARK => {
+            PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: Time(id & !CLOCK_QUERY_BIT) })
+        }
         lease => PeerMessage::Read { incarnation, id: ReadId(id), lease: lease != 0 },
     })
 }
@@ -70,8 +72,8 @@ pub(crate) fn get_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageErr
 pub(crate) fn get_read_answer<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let (incarnation, id) = (Incarnation(from.try_get_u64_le()?), from.try_get_u64_le()?);
     let (found, index) = (from.try_get_u8()? != 0, Index(from.try_get_u64_le()?));
-    if id & FOR_A_CLOCK != 0 {
-        let (asked, reading) = (Time(id & !FOR_A_CLOCK), ClockReading::default());
+    if id & CLOCK_QUERY_BIT != 0 {
+        let (asked, reading) = (Time(id & !CLOCK_QUERY_BIT), ClockReading::default());
         return Ok(PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading }));
     }
     Ok(PeerMessage::ReadAnswer { incarnation, id: ReadId(id), index: found.then_some(index) })

@@ -5,9 +5,9 @@ use consensus_api::{Entry, EntryKind, LogTime, PROTOCOL_VERSION, ProposalId, Tim
 use super::*;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Sound(u8);
+struct TestMessage(u8);
 
-impl Message for Sound {
+impl Message for TestMessage {
     fn lane(&self) -> Lane {
         Lane::Control
     }
@@ -15,7 +15,7 @@ impl Message for Sound {
         out.put_u8(self.0);
     }
     fn decode(bytes: Bytes) -> Result<Self, MessageError> {
-        bytes.first().copied().map(Sound).ok_or(MessageError("it is cut short"))
+        bytes.first().copied().map(TestMessage).ok_or(MessageError("it is cut short"))
     }
 }
 
@@ -24,7 +24,7 @@ const STORE: StoreId = StoreId(0xa7);
 const STORE_BYTES: &str = "a7000000000000000000000000000000";
 
 /// Returns a message of each kind, with its encoding in protocol version 1 without the store ID.
-fn golden() -> Vec<(PeerMessage<Sound>, &'static str)> {
+fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let (incarnation, asked) = (Incarnation(8), Time(3));
     let reading = ClockReading { wall: Some(LogTime(9)), log: None };
     let of_clocks = [
@@ -37,17 +37,17 @@ fn golden() -> Vec<(PeerMessage<Sound>, &'static str)> {
     let of_clocks = of_clocks.map(|(message, bytes)| (PeerMessage::Clocks(message), bytes));
     let version = ClusterVersion { core: 1, machine: 2 };
     let given = GivenState { bytes: 5, sum: 6 };
-    let to_nobody = [
+    let to_reserved_stores = [
         (
             PeerMessage::DurableStates { of: StoreId(7) },
             "0b 737461746573206f662073746f72653a 02 07000000000000000000000000000000",
         ),
         (
-            PeerMessage::Version { version, asks: false, form: 4 },
+            PeerMessage::Version { version, asks: false, schema: 4 },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
         ),
         (
-            PeerMessage::Version { version, asks: true, form: 0 },
+            PeerMessage::Version { version, asks: true, schema: 0 },
             "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01000000 00000000",
         ),
         (
@@ -60,10 +60,16 @@ fn golden() -> Vec<(PeerMessage<Sound>, &'static str)> {
         (PeerMessage::Members(Membership::default()), "11 01 00000000 00000000 00000000 00000000"),
         (PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()), "12 01 01 01 06"),
     ];
-    others().into_iter().chain(of_operators()).chain(of_clocks).chain(of_members).chain(to_nobody).collect()
+    others()
+        .into_iter()
+        .chain(of_operators())
+        .chain(of_clocks)
+        .chain(of_members)
+        .chain(to_reserved_stores)
+        .collect()
 }
 
-fn of_operators() -> Vec<(PeerMessage<Sound>, &'static str)> {
+fn of_operators() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let (generation, incarnation, sequence) = (Generation::new(7, NodeId(2)), Incarnation(8), 4);
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
     let (node, address) = (NodeId(5), "b:7".to_owned());
@@ -89,7 +95,7 @@ fn of_operators() -> Vec<(PeerMessage<Sound>, &'static str)> {
     ]
 }
 
-fn others() -> Vec<(PeerMessage<Sound>, &'static str)> {
+fn others() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let generation = Generation::new(7, NodeId(2));
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
     let mark = SnapshotMark { index: Index(9), generation, membership: membership.clone() };
@@ -99,7 +105,7 @@ fn others() -> Vec<(PeerMessage<Sound>, &'static str)> {
     let node = NodeId(5);
     let progress = |progress| PeerMessage::SnapshotProgress { to: node, progress };
     vec![
-        (PeerMessage::Engine(Sound(5)), "01 05"),
+        (PeerMessage::Engine(TestMessage(5)), "01 05"),
         (PeerMessage::Forward { generation }, "02 0700000000000000 0200000000000000"),
         (refused(ForwardRefusal::NotLeader), "03 0800000000000000 0400000000000000 01"),
         (refused(ForwardRefusal::ClockAhead), "03 0800000000000000 0400000000000000 02"),
@@ -123,7 +129,7 @@ fn others() -> Vec<(PeerMessage<Sound>, &'static str)> {
         (PeerMessage::Hello, "0b 68656c6c6f206f6620636c7573746572 02 00000000000000000000000000000000"),
         (PeerMessage::Readmit { lost: StoreId(9) }, "0e 09000000000000000000000000000000"),
         (PeerMessage::SnapshotDelegated { to: node, least: index }, "0c 0500000000000000 0500000000000000"),
-        (progress(TransferProgress::UnderWay), "0d 0500000000000000 01 0000000000000000"),
+        (progress(TransferProgress::InProgress), "0d 0500000000000000 01 0000000000000000"),
         (progress(TransferProgress::Sent(index)), "0d 0500000000000000 02 0500000000000000"),
         (progress(TransferProgress::Failed), "0d 0500000000000000 03 0000000000000000"),
         (
@@ -180,11 +186,11 @@ fn the_bytes_of_protocol_version_1() {
 }
 
 /// Returns the frame head of a message without an attachment.
-fn sealed(message: &PeerMessage<Sound>) -> Bytes {
+fn sealed(message: &PeerMessage<TestMessage>) -> Bytes {
     message.seal(STORE, Attachment::default(), &mut BytesMut::new()).head
 }
 
-fn opened(head: Bytes) -> Result<(StoreId, PeerMessage<Sound>), MessageError> {
+fn opened(head: Bytes) -> Result<(StoreId, PeerMessage<TestMessage>), MessageError> {
     PeerMessage::open(Frame { head, body: Bytes::new() }).map(|(store, message, _)| (store, message))
 }
 
@@ -193,10 +199,10 @@ fn opened(head: Bytes) -> Result<(StoreId, PeerMessage<Sound>), MessageError> {
 fn who_knows_nothing_of_clocks_says_so() {
     let (incarnation, asked) = (Incarnation(8), Time(3));
     let taken_for_a_read: ReadId = ReadId(3 | 1 << 63);
-    let answer = PeerMessage::<Sound>::ReadAnswer { incarnation, id: taken_for_a_read, index: None };
-    let told =
+    let response = PeerMessage::<TestMessage>::ReadAnswer { incarnation, id: taken_for_a_read, index: None };
+    let expected =
         PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading: ClockReading::default() });
-    assert_eq!(opened(sealed(&answer)), Ok((STORE, told)));
+    assert_eq!(opened(sealed(&response)), Ok((STORE, expected)));
 }
 
 #[test]
@@ -204,7 +210,9 @@ fn an_entry_that_goes_alone_is_sent_as_it_is_in_memory() {
     let body = Bytes::from_static(b"a command");
     let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime(9), body.clone());
     entry.index = Index(5);
-    for message in [PeerMessage::Engine(Sound(5)), PeerMessage::Forward { generation: Generation::ZERO }] {
+    for message in
+        [PeerMessage::Engine(TestMessage(5)), PeerMessage::Forward { generation: Generation::ZERO }]
+    {
         let frame = message.seal(STORE, Attachment::of(&entry), &mut BytesMut::new());
         let mut head = sealed(&message).to_vec();
         head[0] |= 0x80;
@@ -220,9 +228,9 @@ fn an_entry_that_goes_alone_is_sent_as_it_is_in_memory() {
     assert!(damaged.entries(&mut Vec::new()).is_err());
     let short = Attachment::behind(record::header(&entry), Bytes::from_static(b"a comman"));
     assert!(short.entries(&mut Vec::new()).is_err());
-    let chunk = PeerMessage::<Sound>::ChunkTaken { index: Index(1), offset: 1 };
+    let chunk = PeerMessage::<TestMessage>::ChunkTaken { index: Index(1), offset: 1 };
     let frame = chunk.seal(STORE, Attachment::of(&entry), &mut BytesMut::new());
-    assert_eq!(PeerMessage::<Sound>::open(frame), Err(MessageError("no entries go with it")));
+    assert_eq!(PeerMessage::<TestMessage>::open(frame), Err(MessageError("no entries go with it")));
 }
 
 #[test]

@@ -33,12 +33,12 @@ pub(crate) fn get_hello<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageEr
 
 /// Encodes a version message: 8 bytes for the version, 1 for `asks`, 3 zero bytes, and 4 for the
 /// [digest](consensus_api::PayloadSchema::digest) of the command schema.
-pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, form: u32) {
+pub(crate) fn put(out: &mut BytesMut, version: ClusterVersion, asks: bool, schema: u32) {
     out.put_u128_le(VERSION_MARK.0);
     out.put_u8(2);
     version.encode(out);
     out.put_u32_le(u32::from(asks));
-    out.put_u32_le(form);
+    out.put_u32_le(schema);
 }
 
 pub(crate) fn put_state(out: &mut BytesMut, state: GivenState) {
@@ -60,8 +60,8 @@ pub(crate) fn get<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
         return Err(MessageError("an unknown version message"));
     }
     let version = ClusterVersion::decode(from)?;
-    let (asks, form) = (from.try_get_u32_le()? & 1 != 0, from.try_get_u32_le()?);
-    Ok(PeerMessage::Version { version, asks, form })
+    let (asks, schema) = (from.try_get_u32_le()? & 1 != 0, from.try_get_u32_le()?);
+    Ok(PeerMessage::Version { version, asks, schema })
 }
 
 /// Reserved store ID that marks a [`PeerMessage::DurableStates`].

@@ -19,8 +19,8 @@ pub(crate) struct ApplyQueue {
     next: Index,
     applied: Index,
     /// Index and size of each entry that is dispatched but not applied.
-    under_way: VecDeque<(Index, usize)>,
-    bytes_under_way: usize,
+    in_flight: VecDeque<(Index, usize)>,
+    bytes_in_flight: usize,
     /// The last index of the snapshot that is being restored.
     restoring: Option<Index>,
     /// Maximum bytes of entries that may be dispatched before they are durable on this node.
@@ -79,20 +79,20 @@ const POINT_BYTES_MAX: u64 = 256 << 10;
 const POINT_BYTES_MIN: u64 = 512;
 
 impl ApplyQueue {
-    pub(crate) fn new(options: &Arc<NodeConfig>, applied: Index) -> Self {
-        let NodeConfig { snapshot_every_bytes, keep_bytes, keep_bytes_max, .. } = **options;
+    pub(crate) fn new(config: &Arc<NodeConfig>, applied: Index) -> Self {
+        let NodeConfig { snapshot_every_bytes, keep_bytes, keep_bytes_max, .. } = **config;
         let apart = (keep_bytes / 16).clamp(POINT_BYTES_MIN, POINT_BYTES_MAX);
         let far_apart = (keep_bytes_max / 1024).max(POINT_BYTES_MIN);
         Self {
-            config: options.clone(),
-            bytes_max: options.apply_bytes_max,
-            ahead_bytes_max: options.apply_ahead_bytes_max,
+            config: config.clone(),
+            bytes_max: config.apply_bytes_max,
+            ahead_bytes_max: config.apply_ahead_bytes_max,
             ahead: VecDeque::new(),
             bytes_ahead: 0,
             next: applied.next(),
             applied,
-            under_way: VecDeque::new(),
-            bytes_under_way: 0,
+            in_flight: VecDeque::new(),
+            bytes_in_flight: 0,
             restoring: None,
             loaded: VecDeque::new(),
             loading: false,
@@ -138,7 +138,7 @@ impl ApplyQueue {
     /// Requests a read of the next entries, up to `upto`, from disk. `epoch` is the log's truncation count.
     pub(crate) fn read_upto(&mut self, upto: Index, epoch: u64, cx: &mut Context) {
         if !std::mem::replace(&mut self.loading, true) {
-            let (range, bytes_max) = (self.next..upto.next(), cx.options.inflight_frame_bytes_max);
+            let (range, bytes_max) = (self.next..upto.next(), cx.config.inflight_frame_bytes_max);
             cx.actions.push(Action::Load(Load { purpose: LoadPurpose::Apply, range, bytes_max, epoch }));
         }
     }
@@ -158,8 +158,8 @@ impl ApplyQueue {
 
     /// Returns whether more entries can be dispatched. None are dispatched during a restore, because the state alone may need all available
     /// memory. The entries wait on disk.
-    pub(crate) const fn has_room(&self) -> bool {
-        self.bytes_under_way < self.bytes_max && !self.is_restoring()
+    pub(crate) const fn has_capacity(&self) -> bool {
+        self.bytes_in_flight < self.bytes_max && !self.is_restoring()
     }
 
     pub(crate) const fn is_restoring(&self) -> bool {
@@ -174,31 +174,31 @@ impl ApplyQueue {
 
     /// Records that all entries up to `index` are durable on this node.
     pub(crate) fn durable_upto(&mut self, index: Index) {
-        while self.ahead.front().is_some_and(|(handed, _)| *handed <= index) {
+        while self.ahead.front().is_some_and(|(dispatched, _)| *dispatched <= index) {
             self.bytes_ahead -= self.ahead.pop_front().map_or(0, |(_, bytes)| bytes);
         }
     }
 
     /// Records the dispatch of entry `next`, which has `bytes` bytes. `durable` is this node's durable commit index.
-    pub(crate) fn hand_over(&mut self, bytes: usize, durable: Index) {
+    pub(crate) fn dispatch(&mut self, bytes: usize, durable: Index) {
         if self.next > durable {
             self.ahead.push_back((self.next, bytes));
             self.bytes_ahead += bytes;
         }
-        self.under_way.push_back((self.next, bytes));
-        self.bytes_under_way += bytes;
+        self.in_flight.push_back((self.next, bytes));
+        self.bytes_in_flight += bytes;
         self.bytes_total += bytes as u64;
         self.bytes_since += bytes as u64;
         self.entries_since += 1;
-        self.near.pass(self.next, self.bytes_total);
-        self.far.pass(self.next, self.bytes_total);
+        self.near.record(self.next, self.bytes_total);
+        self.far.record(self.next, self.bytes_total);
         self.next = self.next.next();
     }
 
     /// Records that the state machine has applied all entries up to `index`.
     pub(crate) fn applied_upto(&mut self, index: Index) {
-        while self.under_way.front().is_some_and(|(handed, _)| *handed <= index) {
-            self.bytes_under_way -= self.under_way.pop_front().map_or(0, |(_, bytes)| bytes);
+        while self.in_flight.front().is_some_and(|(dispatched, _)| *dispatched <= index) {
+            self.bytes_in_flight -= self.in_flight.pop_front().map_or(0, |(_, bytes)| bytes);
         }
         self.applied = self.applied.max(index);
         self.restoring = self.restoring.filter(|upto| *upto > index);
@@ -217,11 +217,11 @@ impl ApplyQueue {
     pub(crate) fn is_snapshot_due(&self) -> bool {
         let NodeConfig { snapshot_every_bytes, snapshot_every_entries, .. } = *self.config;
         let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
-        let says_policy =
+        let is_scheduled =
             snapshot_every_bytes > 0 && (self.bytes_since >= snapshot_every_bytes || by_entries);
         let is_needed = matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
         !self.snapshotting
-            && (self.wanted || says_policy || is_needed || self.compaction == Compaction::Wanted)
+            && (self.wanted || is_scheduled || is_needed || self.compaction == Compaction::Wanted)
     }
 
     /// Sets whether a request waits for a snapshot. If so, a snapshot is due regardless of the options.
@@ -252,7 +252,7 @@ impl ApplyQueue {
     }
 
     /// Marks a snapshot as in progress if it is due. Returns whether it was due.
-    pub(crate) fn snapshot_due(&mut self) -> bool {
+    pub(crate) fn begin_snapshot_if_due(&mut self) -> bool {
         let due = self.is_snapshot_due();
         if due {
             self.snapshotting = true;

@@ -6,7 +6,7 @@ use consensus_api::{
 
 use crate::cluster_version::ClusterVersion;
 use crate::replica::apply::Apply;
-use crate::replica::apply::retention::NOWHERE;
+use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::{ApplyWork, Load, LoadPurpose, Replica};
 use crate::status::SNAPSHOT_FAILED;
 
@@ -16,7 +16,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn apply_committed(&mut self) {
         let durable = self.log.durable_commit();
         self.apply.queue.durable_upto(durable);
-        while self.apply.queue.next() <= self.log.commit && self.apply.queue.has_room() {
+        while self.apply.queue.next() <= self.log.commit && self.apply.queue.has_capacity() {
             let next = self.apply.queue.next();
             let is_ahead = next > durable;
             if is_ahead && !self.apply.queue.may_run_ahead() {
@@ -34,14 +34,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             {
                 return self.stop(cause);
             }
-            self.apply.queue.hand_over(entry.record_len(), durable);
+            self.apply.queue.dispatch(entry.record_len(), durable);
             if let Some(members) = membership_in(&entry) {
                 self.members.learn(self.cx.now, entry.index, members);
             }
             if !self.members.is_steady() {
                 self.members.removal.reached(self.cx.now, next);
             }
-            self.log_clock.pass_entry(self.cx.now, &entry);
+            self.log_clock.observe_entry(self.cx.now, &entry);
             if let Some(version) = ClusterVersion::agreed_in(&entry) {
                 ClusterVersion::cluster_id_in(&entry)
                     .into_iter()
@@ -51,11 +51,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let tickets = self.requests.proposals.take(entry.proposal);
             self.out.apply.push(ApplyWork::Entry { entry, tickets });
         }
-        self.requests.given_before(self.apply.queue.next());
+        self.requests.dispatched_before(self.apply.queue.next());
         // A node that waits to be added does not know the membership that a snapshot has to record.
         let is_due = self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
         // A snapshot must not contain entries that are not durable in this node's log.
-        if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.snapshot_due() {
+        if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.begin_snapshot_if_due() {
             self.out.apply.push(ApplyWork::Snapshot);
         }
     }
@@ -97,7 +97,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Reports that an entry or a snapshot has the log time `time`.
     pub fn log_time_passes(&mut self, now: Time, time: LogTime) {
-        self.log_clock.pass(now, time);
+        self.log_clock.observe(now, time);
     }
 
     /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it covers them. `ticket` is returned in
@@ -111,19 +111,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.queue.snapshot_ended();
-        self.cx.notes.clear_snapshot_failure();
+        self.cx.warnings.clear_snapshot_failure();
         if self.is_saving_initial_state() {
             return self.initial_state_saved(mark.map(|mark| mark.index));
         }
         match mark {
             Ok(mark) => {
                 self.apply.snapshot = self.apply.snapshot.max(mark.index);
-                if mark.index <= self.cx.standing.commit {
+                if mark.index <= self.cx.engine_status.commit {
                     self.trim_log(Some(mark));
                 }
             }
             Err(cause) => {
-                self.note(format!("{SNAPSHOT_FAILED}{cause}"));
+                self.cx.warn(format!("{SNAPSHOT_FAILED}{cause}"));
                 let error = Error::Refused { reason: format!("a snapshot could not be taken: {cause}") };
                 self.apply.fail_snapshot_waiters(&error, &mut self.cx);
             }
@@ -137,7 +137,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Apply { queue, retention, .. } = &mut self.apply;
         // On a full disk, freeing space has priority.
         let needed = if self.log.disk_space.is_full() {
-            NOWHERE
+            NO_INDEX
         } else {
             retention.needed(self.cx.now).min(self.transfers.needed())
         };

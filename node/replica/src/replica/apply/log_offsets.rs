@@ -22,7 +22,7 @@ impl LogOffsets {
 
     /// Records that the log has `bytes` bytes up to entry `index`.
     #[inline]
-    pub(crate) fn pass(&mut self, index: Index, bytes: u64) {
+    pub(crate) fn record(&mut self, index: Index, bytes: u64) {
         if bytes >= self.due_bytes && self.points.back().is_none_or(|(_, at)| bytes - at >= self.apart_bytes)
         {
             self.due_bytes = bytes.saturating_add(self.apart_bytes);
@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn what_it_tells_is_as_exact_as_its_points_are_near_to_each_other() {
         let mut offsets = LogOffsets::new(50, 1000);
-        (1..=500).for_each(|entry| offsets.pass(Index(entry), entry * 10));
+        (1..=500).for_each(|entry| offsets.record(Index(entry), entry * 10));
         assert_eq!(offsets.points.len(), 21);
         assert_eq!(offsets.back_from(Index(496), 100), Index(486));
         assert_eq!(offsets.back_from(Index(494), 100), Index(481), "from the point before");

@@ -26,13 +26,13 @@ pub(crate) struct Apply {
 }
 
 impl Apply {
-    pub(crate) fn recover(options: &Arc<NodeConfig>, restored: Index) -> Self {
+    pub(crate) fn recover(config: &Arc<NodeConfig>, restored: Index) -> Self {
         Self {
-            queue: ApplyQueue::new(options, restored),
+            queue: ApplyQueue::new(config, restored),
             snapshot: restored,
             waiters: SnapshotWaiters::default(),
             // On a slow link, a frame of entries may take as long as a snapshot chunk.
-            retention: LogRetention::new(options.election_timeout_min * 32),
+            retention: LogRetention::new(config.election_timeout_min * 32),
         }
     }
 }

@@ -13,21 +13,21 @@ use std::time::Duration;
 use consensus_api::{Index, NodeId, Sent, SnapshotMark, Time};
 
 /// The needed index when no member needs any entry.
-pub(crate) const NOWHERE: Index = Index(u64::MAX);
+pub(crate) const NO_INDEX: Index = Index(u64::MAX);
 
 /// The lagging members that this node sends entries to.
 #[derive(Debug)]
 pub(crate) struct LogRetention {
     /// Time without a send after which a member no longer counts as lagging.
-    patience: Duration,
-    behind: BTreeMap<NodeId, Behind>,
+    timeout: Duration,
+    lagging: BTreeMap<NodeId, Lagging>,
     /// The snapshot behind which the log retains more than usual.
     pub(crate) kept_behind: Option<SnapshotMark>,
 }
 
 /// The progress of a lagging member.
 #[derive(Debug)]
-struct Behind {
+struct Lagging {
     /// The first index that was not sent to the member.
     next: Index,
     /// The time at which this record expires, unless more entries are sent.
@@ -35,34 +35,34 @@ struct Behind {
 }
 
 impl LogRetention {
-    pub(crate) const fn new(patience: Duration) -> Self {
-        Self { patience, behind: BTreeMap::new(), kept_behind: None }
+    pub(crate) const fn new(timeout: Duration) -> Self {
+        Self { timeout, lagging: BTreeMap::new(), kept_behind: None }
     }
 
     /// Records that `member` will need all entries from `next` on.
     pub(crate) fn expect(&mut self, now: Time, member: NodeId, next: Index) {
-        self.behind.insert(member, Behind { next, until: now + self.patience });
+        self.lagging.insert(member, Lagging { next, until: now + self.timeout });
     }
 
     /// Records that entries were sent. `end` is the last index of the log.
     pub(crate) fn sent(&mut self, now: Time, sent: &Sent, end: Index) {
         let Sent { to: member, first, last, bytes: _ } = *sent;
         // If the log may have holes, new entries are sent alongside the missing entries, and do not show the member's progress.
-        let known = self.behind.get(&member).filter(|behind| behind.until > now);
-        if known.is_some_and(|behind| first > behind.next) {
+        let known = self.lagging.get(&member).filter(|lagging| lagging.until > now);
+        if known.is_some_and(|lagging| first > lagging.next) {
             return;
         }
         if last < end {
             self.expect(now, member, last.next());
         } else {
-            self.behind.remove(&member);
+            self.lagging.remove(&member);
         }
     }
 
     /// Returns the lowest index that a lagging member needs.
     pub(crate) fn needed(&mut self, now: Time) -> Index {
-        self.behind.retain(|_, behind| behind.until > now);
-        self.behind.values().map(|behind| behind.next).min().unwrap_or(NOWHERE)
+        self.lagging.retain(|_, lagging| lagging.until > now);
+        self.lagging.values().map(|lagging| lagging.next).min().unwrap_or(NO_INDEX)
     }
 }
 
@@ -70,7 +70,7 @@ impl LogRetention {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(32);
+    const TIMEOUT: Duration = Duration::from_secs(32);
     const PEER: NodeId = NodeId(2);
 
     fn sent(first: u64, last: u64) -> Sent {
@@ -79,32 +79,32 @@ mod tests {
 
     #[test]
     fn who_is_sent_the_end_of_the_log_is_behind_no_more() {
-        let (now, mut retention) = (Time::ZERO, LogRetention::new(PATIENCE));
+        let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
         retention.expect(now, PEER, Index(10));
         retention.sent(now, &sent(10, 14), Index(20));
         assert_eq!(retention.needed(now), Index(15));
         retention.sent(now, &sent(12, 13), Index(20));
         assert_eq!(retention.needed(now), Index(14), "that was lost, and is sent again");
         retention.sent(now, &sent(14, 20), Index(20));
-        assert_eq!(retention.needed(now), NOWHERE);
+        assert_eq!(retention.needed(now), NO_INDEX);
     }
 
     #[test]
     fn what_is_new_and_goes_out_beside_what_is_lacking_says_nothing_of_it() {
-        let (now, mut retention) = (Time::ZERO, LogRetention::new(PATIENCE));
+        let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
         retention.expect(now, PEER, Index(10));
         retention.sent(now, &sent(20, 20), Index(20));
         assert_eq!(retention.needed(now), Index(10));
-        let later = now + PATIENCE;
+        let later = now + TIMEOUT;
         retention.sent(later, &sent(30, 31), Index(40));
         assert_eq!(retention.needed(later), Index(32), "what was so long ago counts no more");
     }
 
     #[test]
     fn who_is_sent_nothing_for_long_is_forgotten() {
-        let mut retention = LogRetention::new(PATIENCE);
+        let mut retention = LogRetention::new(TIMEOUT);
         retention.expect(Time::ZERO, PEER, Index(10));
-        assert_eq!(retention.needed(Time::ZERO + PATIENCE / 2), Index(10));
-        assert_eq!(retention.needed(Time::ZERO + PATIENCE), NOWHERE);
+        assert_eq!(retention.needed(Time::ZERO + TIMEOUT / 2), Index(10));
+        assert_eq!(retention.needed(Time::ZERO + TIMEOUT), NO_INDEX);
     }
 }

@@ -7,7 +7,7 @@ use crate::replica::context::Context;
 use crate::replica::outputs::Action;
 
 /// Maximum number of pending snapshot requests.
-const WAITING_MAX: usize = 64;
+const REQUESTS_MAX: usize = 64;
 
 const NOTHING_YET: &str = "this node has nothing yet to take a snapshot of: it has applied no entry, its cluster is not bootstrapped, or it waits to be added";
 
@@ -27,7 +27,7 @@ impl Apply {
         let upto = self.queue.next().prev();
         let reason = if !is_member || upto == Index::ZERO {
             NOTHING_YET
-        } else if self.waiters.0.len() >= WAITING_MAX {
+        } else if self.waiters.0.len() >= REQUESTS_MAX {
             "too many wait for a snapshot already; ask again later"
         } else {
             return self.waiters.0.push((ticket, upto));
@@ -37,15 +37,15 @@ impl Apply {
 
     /// Completes the requests that the newest snapshot covers, and schedules a snapshot for the other requests.
     #[inline]
-    pub(crate) fn answer_snapshot_waiters(&mut self, cx: &mut Context) {
+    pub(crate) fn complete_snapshot_waiters(&mut self, cx: &mut Context) {
         if !self.waiters.0.is_empty() {
-            self.answer_covered(cx);
+            self.complete_covered(cx);
         }
         self.queue.want_snapshot(!self.waiters.0.is_empty());
     }
 
     #[cold]
-    fn answer_covered(&mut self, cx: &mut Context) {
+    fn complete_covered(&mut self, cx: &mut Context) {
         let snapshot = self.snapshot;
         let answered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
         cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
@@ -66,15 +66,15 @@ mod tests {
     #[test]
     fn a_request_is_answered_once_a_snapshot_covers_what_was_applied_before_it() {
         let mut cx = context(2);
-        let mut apply = Apply::recover(&cx.options, Index::ZERO);
+        let mut apply = Apply::recover(&cx.config, Index::ZERO);
         apply.take_snapshot(1, true, &mut cx);
         assert!(matches!(cx.actions.pop(), Some(Action::AnswerSnapshot(1, Err(Error::Refused { .. })))));
-        apply.queue.hand_over(100, Index(1));
+        apply.queue.dispatch(100, Index(1));
         apply.take_snapshot(2, true, &mut cx);
-        apply.answer_snapshot_waiters(&mut cx);
-        assert!(apply.queue.snapshot_due() && cx.actions.is_empty());
+        apply.complete_snapshot_waiters(&mut cx);
+        assert!(apply.queue.begin_snapshot_if_due() && cx.actions.is_empty());
         apply.snapshot = Index(1);
-        apply.answer_snapshot_waiters(&mut cx);
+        apply.complete_snapshot_waiters(&mut cx);
         assert_eq!(cx.actions, [Action::AnswerSnapshot(2, Ok(Index(1)))]);
     }
 }

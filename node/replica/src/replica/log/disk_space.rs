@@ -12,18 +12,18 @@ use crate::replica::context::Context;
 /// Tracks whether the log has free space for more entries.
 #[derive(Debug)]
 pub(crate) struct DiskSpaceMonitor {
-    room: DiskSpace,
+    disk_space: DiskSpace,
     /// The time of the next attempt to transfer leadership.
-    offer_at: Time,
+    transfer_at: Time,
 }
 
 impl DiskSpaceMonitor {
     pub(crate) const fn new() -> Self {
-        Self { room: DiskSpace::Ample, offer_at: Time::ZERO }
+        Self { disk_space: DiskSpace::Ample, transfer_at: Time::ZERO }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.room != DiskSpace::Ample
+        self.disk_space != DiskSpace::Ample
     }
 
     /// Returns whether the log can accept these entries from another member.
@@ -32,33 +32,38 @@ impl DiskSpaceMonitor {
             return true;
         }
         let is_large = |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
-        self.room != DiskSpace::Spent || !entries.iter().any(is_large)
+        self.disk_space != DiskSpace::Spent || !entries.iter().any(is_large)
     }
 
-    pub(crate) fn set_room(&mut self, room: DiskSpace, cx: &mut Context) {
-        if self.room == room {
+    pub(crate) fn set_disk_space(&mut self, disk_space: DiskSpace, cx: &mut Context) {
+        if self.disk_space == disk_space {
             return; // the common case
         }
         if !self.is_full() {
-            self.offer_at = Time::ZERO;
+            self.transfer_at = Time::ZERO;
         }
-        if let Some(note) = room.note_of_change(std::mem::replace(&mut self.room, room)) {
-            cx.note(note.to_owned());
+        if let Some(warning) = disk_space.note_of_change(std::mem::replace(&mut self.disk_space, disk_space))
+        {
+            cx.warn(warning.to_owned());
         }
     }
 
     /// Returns whether a leadership transfer is due now, and schedules the next attempt. A leader with a full disk tries periodically.
-    pub(crate) fn offers_leadership(&mut self, cx: &Context) -> bool {
-        let is_due = cx.now >= self.next_offer(cx);
+    pub(crate) fn is_transfer_due(&mut self, cx: &Context) -> bool {
+        let is_due = cx.now >= self.next_transfer(cx);
         if is_due {
-            self.offer_at = cx.now + cx.options.election_timeout_max;
+            self.transfer_at = cx.now + cx.config.election_timeout_max;
         }
         is_due
     }
 
     /// Returns the time of the next attempt to transfer leadership, or [`Time::MAX`] if no attempt is needed or possible.
-    pub(crate) fn next_offer(&self, cx: &Context) -> Time {
-        if self.is_full() && cx.leads() && cx.can.leadership_transfer { self.offer_at } else { Time::MAX }
+    pub(crate) fn next_transfer(&self, cx: &Context) -> Time {
+        if self.is_full() && cx.leads() && cx.capabilities.leadership_transfer {
+            self.transfer_at
+        } else {
+            Time::MAX
+        }
     }
 }
 
@@ -70,14 +75,14 @@ mod tests {
     #[test]
     fn a_leader_offers_leadership_from_time_to_time_while_its_disk_is_full() {
         let (mut leader, mut space) = (context(1), DiskSpaceMonitor::new());
-        assert!(!space.offers_leadership(&leader));
-        space.set_room(DiskSpace::Scarce, &mut leader);
-        assert!(space.offers_leadership(&leader) && !space.offers_leadership(&leader));
-        assert_eq!(space.next_offer(&context(2)), Time::MAX, "a follower has none to offer");
-        leader.now = space.next_offer(&leader);
-        assert!(space.offers_leadership(&leader));
-        space.set_room(DiskSpace::Ample, &mut leader);
-        assert!(!space.is_full() && space.next_offer(&leader) == Time::MAX);
-        assert_eq!(leader.notes.texts().len(), 2, "{:?}", leader.notes.texts());
+        assert!(!space.is_transfer_due(&leader));
+        space.set_disk_space(DiskSpace::Scarce, &mut leader);
+        assert!(space.is_transfer_due(&leader) && !space.is_transfer_due(&leader));
+        assert_eq!(space.next_transfer(&context(2)), Time::MAX, "a follower has none to offer");
+        leader.now = space.next_transfer(&leader);
+        assert!(space.is_transfer_due(&leader));
+        space.set_disk_space(DiskSpace::Ample, &mut leader);
+        assert!(!space.is_full() && space.next_transfer(&leader) == Time::MAX);
+        assert_eq!(leader.warnings.texts().len(), 2, "{:?}", leader.warnings.texts());
     }
 }

@@ -111,7 +111,7 @@ fn pack<'a>(
 ) -> Block {
     let (mut last, mut bytes) = (range.first, 0);
     let fits = |entry: &&Entry| {
-        let with_it = bytes + Attachment::room_for(entry);
+        let with_it = bytes + Attachment::encoded_len_max(entry);
         let fits = entry.index <= last.next() && (with_it <= range.bytes_max || bytes == 0);
         if fits {
             (last, bytes) = (entry.index, with_it);
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn what_does_not_fit_waits_and_the_first_always_goes() {
         let (mut cache, entries) = (Cache::new(1 << 20), [entry(1, "aa"), entry(2, "b")]);
-        let both = entries.iter().map(Attachment::room_for).sum::<usize>();
+        let both = entries.iter().map(Attachment::encoded_len_max).sum::<usize>();
         entries.into_iter().for_each(|entry| cache.put(entry));
         for (bytes_max, count) in [(both, 2), (both - 1, 1), (1, 1)] {
             assert_eq!(shipped(&mut EntryBlocks::default(), &cache, bytes_max).len(), count);

@@ -26,19 +26,19 @@ pub(crate) struct LogState<M> {
     pub(crate) blocks: EntryBlocks,
     pub(crate) disk_space: DiskSpaceMonitor,
     /// The time since which the disk has reported no progress. Meaningful only while a write is in flight.
-    pub(crate) disk_silent_since: Time,
+    pub(crate) last_disk_progress: Time,
 }
 
 impl<M> LogState<M> {
-    pub(crate) fn new(options: &NodeConfig, commit: Index, compacted: Index) -> Self {
+    pub(crate) fn new(config: &NodeConfig, commit: Index, compacted: Index) -> Self {
         Self {
             commit,
             compacted,
-            cache: Cache::new(options.cache_bytes_max),
+            cache: Cache::new(config.cache_bytes_max),
             writes: WritePipeline::default(),
             blocks: EntryBlocks::default(),
             disk_space: DiskSpaceMonitor::new(),
-            disk_silent_since: Time::ZERO,
+            last_disk_progress: Time::ZERO,
         }
     }
 

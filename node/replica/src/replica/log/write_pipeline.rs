@@ -10,9 +10,9 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Batch, Index, Outgoing, WriteSeq};
 
 /// Maximum number of writes in flight.
-const UNDER_WAY_MAX: usize = 8;
+const IN_FLIGHT_MAX: usize = 8;
 /// Bytes of entries in flight at which no further write is submitted, because the log may hold a second copy of them.
-const UNDER_WAY_BYTES: usize = 1 << 20;
+const IN_FLIGHT_BYTES_MAX: usize = 1 << 20;
 /// Bytes of queued entries at which the log counts as behind.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Number of held messages at which the log counts as behind.
@@ -26,9 +26,9 @@ pub struct WritePipeline<M> {
     /// The bytes of the queued entries.
     queued_bytes: usize,
     /// Sequence number and entry bytes of each write in flight, oldest first.
-    under_way: VecDeque<(WriteSeq, usize)>,
+    in_flight: VecDeque<(WriteSeq, usize)>,
     /// Total bytes of the entries in flight.
-    under_way_bytes: usize,
+    in_flight_bytes: usize,
     durable: WriteSeq,
     /// Monotonic queue of (write, lowest index in the write). A write is dropped when a later write has a lower or equal index, so the
     /// front has the lowest index.
@@ -42,8 +42,8 @@ impl<M> Default for WritePipeline<M> {
             queued: Batch::new(),
             queued_seq: WriteSeq(0),
             queued_bytes: 0,
-            under_way: VecDeque::new(),
-            under_way_bytes: 0,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
             durable: WriteSeq(0),
             undurable: VecDeque::new(),
             held: VecDeque::new(),
@@ -70,16 +70,16 @@ impl<M> WritePipeline<M> {
 
     /// Takes the next batch to submit. Returns `None` if nothing is queued or too much is in flight.
     pub fn next_write(&mut self) -> Option<(WriteSeq, Batch)> {
-        let has_enough = self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes >= UNDER_WAY_BYTES;
+        let has_enough = self.in_flight.len() >= IN_FLIGHT_MAX || self.in_flight_bytes >= IN_FLIGHT_BYTES_MAX;
         if self.queued.is_empty() || has_enough {
             return None;
         }
-        let mut is_idle = self.under_way.is_empty();
+        let mut is_idle = self.in_flight.is_empty();
         is_idle |= mutated("node/hint-overtakes-writes");
         if !self.queued.is_lazy() {
             let bytes = std::mem::take(&mut self.queued_bytes);
-            self.under_way.push_back((self.queued_seq, bytes));
-            self.under_way_bytes += bytes;
+            self.in_flight.push_back((self.queued_seq, bytes));
+            self.in_flight_bytes += bytes;
         } else if is_idle {
             // A storage may defer hints, and report them only with the next write. So no message may wait for a hint.
             self.durable = self.queued_seq;
@@ -93,9 +93,9 @@ impl<M> WritePipeline<M> {
     pub fn durable(&mut self, seq: WriteSeq) {
         assert!(seq <= self.queued_seq, "the storage reports durable only what it was given");
         self.durable = self.durable.max(seq);
-        while let Some((_, bytes)) = self.under_way.front().filter(|(write, _)| *write <= seq) {
-            self.under_way_bytes -= bytes;
-            self.under_way.pop_front();
+        while let Some((_, bytes)) = self.in_flight.front().filter(|(write, _)| *write <= seq) {
+            self.in_flight_bytes -= bytes;
+            self.in_flight.pop_front();
         }
         while self.undurable.front().is_some_and(|(write, _)| *write <= seq) {
             self.undurable.pop_front();
@@ -114,12 +114,12 @@ impl<M> WritePipeline<M> {
 
     /// Returns whether a write is in flight.
     pub fn is_writing(&self) -> bool {
-        !self.under_way.is_empty()
+        !self.in_flight.is_empty()
     }
 
     /// Returns whether no write is queued or in flight.
     pub fn is_idle(&self) -> bool {
-        self.under_way.is_empty() && self.queued.is_empty()
+        self.in_flight.is_empty() && self.queued.is_empty()
     }
 
     /// Returns whether the backlog is so large that the node should accept no input until the log catches up.
@@ -177,7 +177,7 @@ mod tests {
         (1..=3).for_each(|seq| writes.queue(WriteSeq(seq), batch(seq)));
         let (seq, first) = writes.next_write().unwrap();
         assert_eq!((seq, first.ops().len()), (WriteSeq(3), 4));
-        let ahead = 3 + UNDER_WAY_MAX as u64;
+        let ahead = 3 + IN_FLIGHT_MAX as u64;
         (4..ahead).for_each(|seq| {
             writes.queue(WriteSeq(seq), batch(seq));
             assert_eq!(writes.next_write().unwrap().0, WriteSeq(seq));
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn behind_a_large_write_the_log_gets_none() {
         let mut writes = WritePipeline::<()>::default();
-        writes.queue(WriteSeq(1), put(UNDER_WAY_BYTES));
+        writes.queue(WriteSeq(1), put(IN_FLIGHT_BYTES_MAX));
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(1));
         writes.queue(WriteSeq(2), batch(2));
         assert!(writes.next_write().is_none());
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn a_log_is_behind_until_it_has_taken_what_is_queued_and_held() {
         let mut writes = WritePipeline::default();
-        writes.queue(WriteSeq(1), put(UNDER_WAY_BYTES));
+        writes.queue(WriteSeq(1), put(IN_FLIGHT_BYTES_MAX));
         assert!(writes.next_write().is_some());
         writes.queue(WriteSeq(2), put(QUEUED_BYTES_MAX));
         assert!(writes.next_write().is_none() && writes.is_behind());

@@ -14,38 +14,38 @@ use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::context::Context;
 use crate::replica::log_time::timekeeper::Timekeeper;
-use crate::replica::requests::proposals::Unawaited;
+use crate::replica::requests::proposals::InternalProposal;
 
 /// Interval between polls of the voters' clocks, in heartbeats.
-const ASKED_EVERY: u32 = 20;
+const POLL_HEARTBEATS: u32 = 20;
 /// Idle time in milliseconds before the leader writes the first time tick. Expired sessions are removed only when an entry is applied. The
 /// interval doubles with each tick, so no session is kept for more than twice its idle timeout.
-const HELD_MS: u64 = 60_000;
+const FIRST_TICK_MS: u64 = 60_000;
 /// Interval in milliseconds at which time ticks stop. All sessions have expired by then, because the longest idle timeout is 1 week.
-const HELD_MS_MAX: u64 = 14 * 24 * 3_600_000;
+const TICK_INTERVAL_MAX_MS: u64 = 14 * 24 * 3_600_000;
 /// Backoff between leadership transfers of a leader with a skewed clock, in multiples of `election_timeout_max`. It doubles with each
 /// attempt.
-const ASKED_AGAIN_AFTER: u32 = 10;
+const TRANSFER_BACKOFF: u32 = 10;
 /// Maximum number of doublings of [`TRANSFER_BACKOFF`].
-const ASKED_LESS_MAX: u32 = 10;
+const TRANSFER_DOUBLINGS_MAX: u32 = 10;
 /// Maximum difference in milliseconds from the leader's log time at which a forwarded entry keeps its proposer's time.
-const AGREES_MS: u64 = 1_000;
+const ENTRY_TIME_TOLERANCE_MS: u64 = 1_000;
 
 /// This member's source of log time, with the timers for clock polls and time ticks.
 #[derive(Default, Debug)]
-pub(crate) struct Clocks {
-    keeper: Timekeeper,
-    ask_at: Time,
+pub(crate) struct LogClock {
+    timekeeper: Timekeeper,
+    query_at: Time,
     /// The last generation in which this member polled the clocks.
-    asked_for: Generation,
+    polled_in: Generation,
     /// Set while this member's wall clock is skewed.
-    wrong: Option<Wrong>,
-    quiet: Quiet,
+    skew: Option<Skew>,
+    idle: IdlePeriod,
 }
 
 /// The period without client writes, which determines when a time tick is due.
 #[derive(Clone, Copy, Default, Debug)]
-struct Quiet {
+struct IdlePeriod {
     /// The log time of the last client write.
     since: LogTime,
     /// Milliseconds after `since` at which the next time tick is due.
@@ -57,23 +57,23 @@ struct Quiet {
 /// The leadership transfers of a member with a skewed wall clock. The member transfers leadership once. If it is elected again it stays the
 /// leader, because log time does not follow its clock.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-struct Wrong {
+struct Skew {
     /// Number of transfer attempts. Writes stall during an attempt, so the backoff grows.
-    asked: u32,
-    ask_at: Time,
-    has_handed_over: bool,
+    attempts: u32,
+    query_at: Time,
+    has_transferred: bool,
 }
 
-impl Clocks {
+impl LogClock {
     /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
     /// outstanding.
     pub(crate) fn log_time(&self, now: Time) -> Option<LogTime> {
-        self.keeper.time(now).filter(|_| self.keeper.is_known(now))
+        self.timekeeper.time(now).filter(|_| self.timekeeper.is_known(now))
     }
 
     /// Records that an entry or a snapshot has the log time `time`.
-    pub(crate) fn pass(&mut self, now: Time, time: LogTime) {
-        self.keeper.passes(now, time);
+    pub(crate) fn observe(&mut self, now: Time, time: LogTime) {
+        self.timekeeper.observe(now, time);
     }
 
     /// Advances log time, and polls the other voters' clocks when due. Log time settles `timeout` after a majority has responded. Returns
@@ -82,39 +82,40 @@ impl Clocks {
     pub(crate) fn exchange(
         &mut self,
         members: &Membership,
-        patience: Duration,
+        timeout: Duration,
         may_have_sessions: bool,
         cx: &mut Context,
     ) -> bool {
-        self.keeper.advance(cx.now, cx.wall, members, cx.identity.node, patience);
-        if cx.now < self.ask_at && !(cx.leads() && self.asked_for < cx.standing.generation) {
+        self.timekeeper.advance(cx.now, cx.wall, members, cx.identity.node, timeout);
+        if cx.now < self.query_at && !(cx.leads() && self.polled_in < cx.engine_status.generation) {
             return false;
         }
-        self.ask(members, cx);
+        self.poll(members, cx);
         self.is_time_tick_due(members, may_have_sessions, cx)
     }
 
     /// Sends a clock query to all other voters, and schedules the next poll.
     #[cold]
-    fn ask(&mut self, members: &Membership, cx: &mut Context) {
+    fn poll(&mut self, members: &Membership, cx: &mut Context) {
         let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
-        self.asked_for = cx.standing.generation;
+        self.polled_in = cx.engine_status.generation;
         let others = members.voters().iter().copied().filter(|voter| *voter != node);
-        let is_over = self.keeper.is_settled(cx.now) || self.keeper.has_prompt_reports(others.clone());
-        self.ask_at = cx.now + cx.options.heartbeat * if is_over { ASKED_EVERY } else { 1 };
+        let is_over =
+            self.timekeeper.is_settled(cx.now) || self.timekeeper.has_accurate_reports(others.clone());
+        self.query_at = cx.now + cx.config.heartbeat * if is_over { POLL_HEARTBEATS } else { 1 };
         for voter in others {
             cx.send(voter, PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: cx.now }));
         }
     }
 
     /// Records an entry that is dispatched to the state machine.
-    pub(crate) fn pass_entry(&mut self, now: Time, entry: &Entry) {
-        self.pass(now, entry.time);
+    pub(crate) fn observe_entry(&mut self, now: Time, entry: &Entry) {
+        self.observe(now, entry.time);
         if is_time_tick(entry) {
-            self.quiet.wait_ms = entry.time.millis_since(self.quiet.since).saturating_mul(2);
+            self.idle.wait_ms = entry.time.millis_since(self.idle.since).saturating_mul(2);
         } else if entry.kind.has_commands() {
-            let has_sessions = self.quiet.has_sessions || entry.kind == EntryKind::Sessions;
-            self.quiet = Quiet { since: entry.time, wait_ms: HELD_MS, has_sessions };
+            let has_sessions = self.idle.has_sessions || entry.kind == EntryKind::Sessions;
+            self.idle = IdlePeriod { since: entry.time, wait_ms: FIRST_TICK_MS, has_sessions };
         }
     }
 
@@ -124,32 +125,32 @@ impl Clocks {
     fn is_time_tick_due(&mut self, members: &Membership, may_have_sessions: bool, cx: &Context) -> bool {
         let Some(time) = self.log_time(cx.now) else { return false };
         let is_first = || members.voters().first() == Some(&cx.identity.node);
-        let writes = cx.leads() || cx.standing.role == Role::Peer && is_first();
-        let quiet = &mut self.quiet;
-        if quiet.since == LogTime::ZERO {
-            *quiet = Quiet { since: time, wait_ms: HELD_MS, has_sessions: may_have_sessions };
+        let writes = cx.leads() || cx.engine_status.role == Role::Peer && is_first();
+        let idle = &mut self.idle;
+        if idle.since == LogTime::ZERO {
+            *idle = IdlePeriod { since: time, wait_ms: FIRST_TICK_MS, has_sessions: may_have_sessions };
         }
-        let is_needed = quiet.has_sessions && quiet.wait_ms <= HELD_MS_MAX;
-        let is_due = writes && is_needed && time.millis_since(quiet.since) >= quiet.wait_ms;
+        let is_needed = idle.has_sessions && idle.wait_ms <= TICK_INTERVAL_MAX_MS;
+        let is_due = writes && is_needed && time.millis_since(idle.since) >= idle.wait_ms;
         if is_due {
-            quiet.wait_ms = quiet.wait_ms.saturating_mul(2);
+            idle.wait_ms = idle.wait_ms.saturating_mul(2);
         }
         is_due
     }
 
     /// Handles a clock query or reading. Returns whether leadership should be transferred to the sender, because the sender's clock is
     /// correct and this node's clock is skewed. Returns `false` unless `can_transfer` is set.
-    pub(crate) fn hear(
+    pub(crate) fn handle_message(
         &mut self,
         from: NodeId,
         message: ClockMessage,
         members: &Membership,
-        can_hand_over: bool,
+        can_transfer: bool,
         cx: &mut Context,
     ) -> bool {
         match message {
             ClockMessage::Query { incarnation, asked } => {
-                let reading = self.keeper.reading(cx.now, cx.wall);
+                let reading = self.timekeeper.reading(cx.now, cx.wall);
                 cx.send(from, PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading }));
                 false
             }
@@ -160,31 +161,31 @@ impl Clocks {
                 false
             }
             ClockMessage::Reading { asked, reading, .. } => {
-                self.keeper.hear(from, asked, cx.now, reading);
-                let errors = self.keeper.errors(cx.now, cx.wall, members, from);
-                let is_other_right = self.judge_own(errors, cx);
-                is_other_right && self.asks_another_to_lead(can_hand_over, cx)
+                self.timekeeper.record_reading(from, asked, cx.now, reading);
+                let skews = self.timekeeper.skews(cx.now, cx.wall, members, from);
+                let is_other_right = self.check_own_skew(skews, cx);
+                is_other_right && self.is_transfer_due(can_transfer, cx)
             }
         }
     }
 
-    /// Warns when this member's wall clock becomes skewed or correct again. `errors` are the offsets in milliseconds of this member's clock
+    /// Warns when this member's wall clock becomes skewed or correct again. `skews` are the offsets in milliseconds of this member's clock
     /// and of a peer's clock from the median. Returns whether the peer's clock is correct.
-    fn judge_own(&mut self, errors: Option<(i64, i64)>, cx: &mut Context) -> bool {
-        let Some((ahead_ms, other_ahead_ms)) = errors else { return false };
-        let (off, off_max) = (Duration::from_millis(ahead_ms.unsigned_abs()), cx.options.clock_ahead_max);
-        match self.wrong {
+    fn check_own_skew(&mut self, skews: Option<(i64, i64)>, cx: &mut Context) -> bool {
+        let Some((ahead_ms, other_ahead_ms)) = skews else { return false };
+        let (off, off_max) = (Duration::from_millis(ahead_ms.unsigned_abs()), cx.config.clock_ahead_max);
+        match self.skew {
             None if off > off_max => {
                 let (seconds, where_to) = (off.as_secs(), if ahead_ms > 0 { "ahead of" } else { "behind" });
-                cx.note(format!(
+                cx.warn(format!(
                     "this node's wall clock is {seconds} s {where_to} those of the other members; set it right, \
                      and see that it is kept so (NTP). The log goes by theirs"
                 ));
-                self.wrong = Some(Wrong::default());
+                self.skew = Some(Skew::default());
             }
             Some(_) if off <= off_max / 2 => {
-                cx.note("this node's wall clock agrees with those of the other members again".to_owned());
-                self.wrong = None;
+                cx.warn("this node's wall clock agrees with those of the other members again".to_owned());
+                self.skew = None;
             }
             _ => {}
         }
@@ -192,17 +193,17 @@ impl Clocks {
     }
 
     /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed. If so, starts the next backoff.
-    fn asks_another_to_lead(&mut self, can_hand_over: bool, cx: &Context) -> bool {
-        let Some(wrong) = self.wrong.as_mut().filter(|wrong| !wrong.has_handed_over) else { return false };
+    fn is_transfer_due(&mut self, can_transfer: bool, cx: &Context) -> bool {
+        let Some(skew) = self.skew.as_mut().filter(|skew| !skew.has_transferred) else { return false };
         if !cx.leads() {
-            wrong.has_handed_over = wrong.asked > 0;
+            skew.has_transferred = skew.attempts > 0;
             return false;
         }
-        let asks = can_hand_over && cx.now >= wrong.ask_at;
+        let asks = can_transfer && cx.now >= skew.query_at;
         if asks {
-            let pause = ASKED_AGAIN_AFTER << wrong.asked.min(ASKED_LESS_MAX);
-            wrong.ask_at = cx.now + cx.options.election_timeout_max.saturating_mul(pause);
-            wrong.asked = wrong.asked.saturating_add(1);
+            let backoff = TRANSFER_BACKOFF << skew.attempts.min(TRANSFER_DOUBLINGS_MAX);
+            skew.query_at = cx.now + cx.config.election_timeout_max.saturating_mul(backoff);
+            skew.attempts = skew.attempts.saturating_add(1);
         }
         asks
     }
@@ -212,16 +213,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Advances log time, and queries the other voters' clocks when due.
     #[inline]
     pub(crate) fn exchange_clocks(&mut self) {
-        let timing = self.cx.options.timing();
+        let timing = self.cx.config.timing();
         // A leaderless engine has no election to wait for first, so the other voters get more time to respond.
-        let patience = if E::CAPABILITIES.leader {
+        let timeout = if E::CAPABILITIES.leader {
             timing.election_timeout_min
         } else {
             timing.election_timeout_max * 2
         };
         let (members, may_have_sessions) = (self.engine.membership(), self.apply.snapshot > Index::ZERO);
-        if self.log_clock.exchange(members, patience, may_have_sessions, &mut self.cx) {
-            self.requests.proposals.push_unawaited(self.cx.now, Unawaited::TimeTick, time_tick());
+        if self.log_clock.exchange(members, timeout, may_have_sessions, &mut self.cx) {
+            self.requests.proposals.push_internal(self.cx.now, InternalProposal::TimeTick, time_tick());
         }
     }
 
@@ -230,10 +231,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !self.members.admin.checks.is_empty() {
             self.members.admin.checks.receive(from, message, &self.cx);
         }
-        let can_hand_over = E::CAPABILITIES.leadership_transfer && !self.members.admin.handing_over;
+        let can_transfer = E::CAPABILITIES.leadership_transfer && !self.members.admin.is_transferring;
         let members = self.engine.membership();
-        if self.log_clock.hear(from, message, members, can_hand_over, &mut self.cx) {
-            self.hand_over_to(Some(from));
+        if self.log_clock.handle_message(from, message, members, can_transfer, &mut self.cx) {
+            self.transfer_leadership_to(Some(from));
         }
     }
 }
@@ -256,8 +257,8 @@ fn is_time_tick(entry: &Entry) -> bool {
 }
 
 /// Returns `entry` with its time set to `time`, unless its own time is close enough.
-pub(crate) fn timed(mut entry: Entry, time: LogTime) -> Entry {
-    if entry.time.0.abs_diff(time.0) > AGREES_MS {
+pub(crate) fn with_log_time(mut entry: Entry, time: LogTime) -> Entry {
+    if entry.time.0.abs_diff(time.0) > ENTRY_TIME_TOLERANCE_MS {
         entry.time = time;
         entry.checksum = record::checksum(&entry);
     }

@@ -21,22 +21,22 @@ use consensus_api::{LogTime, Membership, NodeId, Time};
 use crate::message::peer_message::ClockReading;
 
 /// Slew rate: during a correction, log time runs faster or slower than the monotonic clock by 1 part in this number.
-const CORRECTION: i64 = 10;
+const SLEW_DIVISOR: i64 = 10;
 /// Interval between corrections. Comparing all clocks for every entry would be too slow.
-const STEP: Duration = Duration::from_millis(100);
+const CORRECTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum difference in microseconds at which log time counts as synchronized with the wall clocks.
-const MOMENT: i64 = 1_000_000;
+const SYNCED_MICROS: i64 = 1_000_000;
 /// Difference in microseconds from the majority's log time above which a member adopts the majority's time. A smaller difference may only
 /// mean that the reports predate a correction.
-const ASTRAY: i64 = 30 * 1_000_000;
+const RESYNC_MICROS: i64 = 30 * 1_000_000;
 /// Maximum round-trip time whose midpoint is a good estimate of when the peer read its clock.
-const PROMPT: Duration = Duration::from_secs(1);
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// Maximum difference in microseconds between clocks that count as agreeing.
-const AGREED: i64 = 10 * 1_000_000;
+const AGREEMENT_MICROS: i64 = 10 * 1_000_000;
 /// Lag in microseconds from which log time is stepped instead of slewed.
-const TOO_FAR_BEHIND: i64 = 24 * 3600 * 1_000_000;
+const STEP_MICROS: i64 = 24 * 3600 * 1_000_000;
 /// The start of 2020, in milliseconds. A clock that shows an earlier time has not been set since its machine started.
-const SET_SINCE: u64 = 1_577_836_800_000;
+const EARLIEST_VALID_MS: u64 = 1_577_836_800_000;
 
 /// A clock, represented by its offset in microseconds from this member's monotonic clock. The offset is constant while both clocks run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -73,7 +73,7 @@ struct ClockOffsets {
     wall: Option<Offset>,
     log: Option<Offset>,
     /// Whether the round trip was short, so that the offsets are accurate.
-    is_prompt: bool,
+    is_accurate: bool,
 }
 
 /// Computes log time from the clocks of all voters. The module documentation has the rules.
@@ -87,13 +87,13 @@ pub(crate) struct Timekeeper {
     /// This member's log time. `None` until a majority of voters has reported.
     log: Option<Offset>,
     /// Whether `log` is based on a majority of clocks.
-    is_sure: bool,
+    is_majority_based: bool,
     /// Whether the outstanding reports can no longer change log time.
-    has_heard_enough: bool,
+    has_enough_reports: bool,
     /// The time of the last correction.
     corrected: Time,
     /// Whether a report has arrived before log time settled, and has not been applied yet.
-    has_news: bool,
+    has_new_report: bool,
     /// The highest time in the log. Log time never falls behind it.
     newest: LogTime,
 }
@@ -110,28 +110,28 @@ impl Timekeeper {
 
     /// Returns the readings that this member reports to its peers.
     pub(crate) fn reading(&self, now: Time, wall: LogTime) -> ClockReading {
-        let is_sure = self.is_sure && self.is_settled(now);
-        ClockReading { wall: Some(wall), log: self.time(now).filter(|_| is_sure) }
+        let is_majority_based = self.is_majority_based && self.is_settled(now);
+        ClockReading { wall: Some(wall), log: self.time(now).filter(|_| is_majority_based) }
     }
 
     /// Records a peer's readings, which respond to a query that was sent at `asked`.
-    pub(crate) fn hear(&mut self, from: NodeId, asked: Time, now: Time, reading: ClockReading) {
-        let known = self.others.get(&from).and_then(|told| told.wall).zip(reading.wall);
+    pub(crate) fn record_reading(&mut self, from: NodeId, asked: Time, now: Time, reading: ClockReading) {
+        let known = self.others.get(&from).and_then(|reported| reported.wall).zip(reading.wall);
         let took = now.since(asked);
         let then = match known {
-            _ if took <= PROMPT => asked + took / 2,
+            _ if took <= ROUND_TRIP_MAX => asked + took / 2,
             // One of the 2 processes was paused. The peer's wall clock, compared with its earlier report, shows when it responded.
             Some((before, wall)) => before.when(wall).max(asked).min(now),
             None => now,
         };
-        self.has_news |= !self.is_settled(now);
+        self.has_new_report |= !self.is_settled(now);
         let offset = |shown| Offset::of(shown, then);
         let (wall, log) = (reading.wall.map(offset), reading.log.map(offset));
-        self.others.insert(from, ClockOffsets { wall, log, is_prompt: took <= PROMPT });
+        self.others.insert(from, ClockOffsets { wall, log, is_accurate: took <= ROUND_TRIP_MAX });
     }
 
     /// Records that an entry or a snapshot has the log time `time`.
-    pub(crate) fn passes(&mut self, now: Time, time: LogTime) {
+    pub(crate) fn observe(&mut self, now: Time, time: LogTime) {
         if time > self.newest {
             self.newest = time;
             self.log = self.log.max(self.log.map(|_| Offset::of(time, now)));
@@ -146,64 +146,67 @@ impl Timekeeper {
         wall: LogTime,
         members: &Membership,
         node: NodeId,
-        patience: Duration,
+        timeout: Duration,
     ) {
         self.node = node;
-        if self.log.is_none() || now >= self.corrected + STEP || self.has_news {
-            self.correct(now, wall, members, patience);
+        if self.log.is_none() || now >= self.corrected + CORRECTION_INTERVAL || self.has_new_report {
+            self.correct(now, wall, members, timeout);
         }
     }
 
     #[cold]
-    fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, patience: Duration) {
+    fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, timeout: Duration) {
         let passed = now.since(self.corrected);
-        (self.corrected, self.has_news) = (now, false);
+        (self.corrected, self.has_new_report) = (now, false);
         self.wall = Offset::of(wall, now);
         self.others.retain(|node, _| members.contains(*node));
-        let (middle, is_majority) = self.middle_wall(now, members);
-        let (common, all_go_by_it) = self.common(now, members);
+        let (median, is_majority) = self.median_wall(now, members);
+        let (majority_log_time, is_of_majority) = self.majority_log_time(now, members);
         let newest = Offset::of(self.newest, now);
         let Some(log) = self.log.filter(|_| self.is_settled(now)) else {
             if members.quorum_holds(|node| node == self.node || self.others.contains_key(&node)) {
-                let settles = now + patience;
+                let settles = now + timeout;
                 self.settles = Some(self.settles.map_or(settles, |before| before.min(settles)));
-                self.is_sure = is_majority || common.is_some();
-                self.has_heard_enough = self.can_miss_others(members) || all_go_by_it;
-                self.log = Some(common.unwrap_or(middle).max(newest));
+                self.is_majority_based = is_majority || majority_log_time.is_some();
+                self.has_enough_reports = self.can_miss_others(members) || is_of_majority;
+                self.log = Some(majority_log_time.unwrap_or(median).max(newest));
             }
             return;
         };
-        let behind = middle.ahead_of(log);
+        let behind = median.ahead_of(log);
         // Either this member's monotonic clock stood still, as on a suspended machine, or it set its log time from too few reports.
-        let is_astray = |common: &Offset| common.ahead_of(log).saturating_abs() > ASTRAY;
-        let corrected = if let Some(common) = common.filter(is_astray).filter(|_| all_go_by_it) {
-            common
-        } else if behind >= TOO_FAR_BEHIND {
-            middle
+        let is_far_off =
+            |majority_log_time: &Offset| majority_log_time.ahead_of(log).saturating_abs() > RESYNC_MICROS;
+        let corrected = if let Some(majority_log_time) =
+            majority_log_time.filter(is_far_off).filter(|_| is_of_majority)
+        {
+            majority_log_time
+        } else if behind >= STEP_MICROS {
+            median
         } else {
-            let most = micros(Time::ZERO + passed) / CORRECTION;
+            let most = micros(Time::ZERO + passed) / SLEW_DIVISOR;
             Offset(log.0.saturating_add(behind.clamp(-most, most)))
         };
         self.log = Some(corrected.max(newest));
-        self.is_sure |= is_majority && behind.saturating_abs() < MOMENT;
+        self.is_majority_based |= is_majority && behind.saturating_abs() < SYNCED_MICROS;
     }
 
     /// Returns whether the missing reports cannot change the result, because all voters have reported or a majority of clocks agrees.
     /// Release 0.1.0 reports no clocks, so there is also nothing to wait for if a voter runs it.
     fn can_miss_others(&self, members: &Membership) -> bool {
-        self.others.values().any(|told| told.wall.is_none())
+        self.others.values().any(|reported| reported.wall.is_none())
             || members.voters().iter().all(|voter| self.wall_of(*voter).is_some())
             || agreed(members, |voter| self.wall_of(voter)).is_some()
     }
 
     /// Returns whether log time is known, because enough voters have reported or the time for responses has passed.
     pub(crate) fn is_known(&self, now: Time) -> bool {
-        self.has_heard_enough || self.is_settled(now)
+        self.has_enough_reports || self.is_settled(now)
     }
 
     /// Returns whether each of `voters` has responded with a short round trip, so that another poll would add nothing yet.
-    pub(crate) fn has_prompt_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
-        voters.all(|voter| self.others.get(&voter).is_some_and(|report| report.is_prompt))
+    pub(crate) fn has_accurate_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
+        voters.all(|voter| self.others.get(&voter).is_some_and(|report| report.is_accurate))
     }
 
     /// Returns whether log time has settled. From then on it is only corrected.
@@ -213,7 +216,7 @@ impl Timekeeper {
 
     /// Returns the offsets in milliseconds of this member's wall clock and of `other`'s wall clock from the median. Positive means ahead.
     /// Returns `None` while too few voters have reported to determine which clock is wrong.
-    pub(crate) fn errors(
+    pub(crate) fn skews(
         &mut self,
         now: Time,
         wall: LogTime,
@@ -221,10 +224,10 @@ impl Timekeeper {
         other: NodeId,
     ) -> Option<(i64, i64)> {
         self.wall = Offset::of(wall, now);
-        let middle = self.middle_wall(now, members).0;
-        let told = members.voters().iter().filter(|voter| self.wall_of(**voter).is_some()).count();
-        let others = self.wall_of(other).filter(|_| told >= 3 && members.is_voter(other))?;
-        Some((self.wall.ahead_of(middle) / 1000, others.ahead_of(middle) / 1000))
+        let median = self.median_wall(now, members).0;
+        let reported = members.voters().iter().filter(|voter| self.wall_of(**voter).is_some()).count();
+        let others = self.wall_of(other).filter(|_| reported >= 3 && members.is_voter(other))?;
+        Some((self.wall.ahead_of(median) / 1000, others.ahead_of(median) / 1000))
     }
 
     fn wall_of(&self, node: NodeId) -> Option<Offset> {
@@ -232,44 +235,46 @@ impl Timekeeper {
     }
 
     /// Returns the median of the voters' wall clocks, and whether a majority has reported a clock.
-    fn middle_wall(&self, now: Time, members: &Membership) -> (Offset, bool) {
-        let is_set = |wall: &Offset| wall.shows(now).0 >= SET_SINCE;
+    fn median_wall(&self, now: Time, members: &Membership) -> (Offset, bool) {
+        let is_set = |wall: &Offset| wall.shows(now).0 >= EARLIEST_VALID_MS;
         let of = |voter| self.wall_of(voter).filter(is_set);
         // A time that a majority agrees on is correct, whichever voter is missing. As a last resort, use the local clock.
         let is_missing = members.voters().iter().any(|voter| of(*voter).is_none());
         let agreed = if is_missing { agreed(members, of) } else { None };
-        agreed.map(|agreed| (agreed, true)).or_else(|| middle(members, of)).unwrap_or((self.wall, false))
+        agreed.map(|agreed| (agreed, true)).or_else(|| median(members, of)).unwrap_or((self.wall, false))
     }
 
     /// Returns the median log time of the voters whose log time is based on a majority, and whether those voters are a majority.
-    fn common(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
-        let own = self.log.filter(|_| self.is_sure && self.is_settled(now));
+    fn majority_log_time(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
+        let own = self.log.filter(|_| self.is_majority_based && self.is_settled(now));
         let of = |voter| if voter == self.node { own } else { self.others.get(&voter)?.log };
-        middle(members, of).map_or((None, false), |(common, is_majority)| (Some(common), is_majority))
+        median(members, of)
+            .map_or((None, false), |(majority_log_time, is_majority)| (Some(majority_log_time), is_majority))
     }
 }
 
 /// Returns the offset that a majority of the voters reports within [`AGREEMENT_MICROS`], if there is one.
 fn agreed(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<Offset> {
-    let mut told: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
-    told.sort_unstable();
-    let agrees = |first: Offset, told: Offset| told >= first && told.ahead_of(first) <= AGREED;
-    let first = *told
-        .iter()
-        .find(|first| members.quorum_holds(|node| of(node).is_some_and(|told| agrees(**first, told))))?;
-    told.retain(|told| agrees(first, *told));
-    told.get((told.len() - 1) / 2).copied()
+    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
+    reported.sort_unstable();
+    let agrees =
+        |first: Offset, reported: Offset| reported >= first && reported.ahead_of(first) <= AGREEMENT_MICROS;
+    let first = *reported.iter().find(|first| {
+        members.quorum_holds(|node| of(node).is_some_and(|reported| agrees(**first, reported)))
+    })?;
+    reported.retain(|reported| agrees(first, *reported));
+    reported.get((reported.len() - 1) / 2).copied()
 }
 
 /// Returns the median of the voters' reports, and whether a majority has reported. If reports are missing, a lower value is chosen. So the
 /// result is never ahead of all correct clocks, as long as a majority of all clocks is correct.
-fn middle(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<(Offset, bool)> {
-    let mut told: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
-    told.sort_unstable();
-    let last = told.len().checked_sub(1)?;
+fn median(members: &Membership, of: impl Fn(NodeId) -> Option<Offset>) -> Option<(Offset, bool)> {
+    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| of(*voter)).collect();
+    reported.sort_unstable();
+    let last = reported.len().checked_sub(1)?;
     let wrong_max = (members.voters().len() - 1) / 2;
-    let middle = *told.get((last / 2).min(last.saturating_sub(wrong_max)))?;
-    Some((middle, members.quorum_holds(|node| of(node).is_some())))
+    let median = *reported.get((last / 2).min(last.saturating_sub(wrong_max)))?;
+    Some((median, members.quorum_holds(|node| of(node).is_some())))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::message::admin_request::{AdminOutcome, FORCED};
 use crate::replica::per_incarnation::PerIncarnation;
 
 /// Number of admin requests cached per incarnation of a node. It is twice the number that may be pending on that node.
-const REMEMBERED_MAX: usize = 128;
+const CACHED_MAX: usize = 128;
 
 /// The recent admin requests, by the node and the incarnation that forwarded them.
 #[derive(Debug, Default)]
@@ -21,9 +21,9 @@ pub(crate) struct AdminDedup(PerIncarnation<RecentRequests>);
 #[derive(Debug, Default)]
 struct RecentRequests {
     /// The outcome of each request by sequence number. `None` while the request is in progress.
-    ends: BTreeMap<u64, Option<AdminOutcome>>,
+    outcomes: BTreeMap<u64, Option<AdminOutcome>>,
     /// The highest evicted sequence number. A request up to it that is not in `outcomes` may or may not have been accepted.
-    forgotten: u64,
+    evicted_upto: u64,
 }
 
 /// The state of a forwarded admin request.
@@ -32,7 +32,7 @@ pub(crate) enum RequestState {
     /// The request was never accepted.
     New,
     /// The request was accepted, and is in progress.
-    UnderWay,
+    InProgress,
     /// The request has ended with this outcome.
     Ended(AdminOutcome),
 }
@@ -40,35 +40,36 @@ pub(crate) enum RequestState {
 impl AdminDedup {
     /// Registers a request, unless it is known. Returns its previous state.
     pub(crate) fn take(&mut self, request: ProposalId, members: &Membership) -> RequestState {
-        let remembered = self.0.of(request.node, request.incarnation, members);
+        let recent = self.0.of(request.node, request.incarnation, members);
         let sequence = request.sequence & !FORCED; // forced and unforced requests share one counter
-        match remembered.ends.get(&sequence) {
-            Some(None) => RequestState::UnderWay,
-            Some(Some(end)) => RequestState::Ended(end.clone()),
-            None if sequence <= remembered.forgotten => RequestState::Ended(AdminOutcome::Unknown),
+        match recent.outcomes.get(&sequence) {
+            Some(None) => RequestState::InProgress,
+            Some(Some(outcome)) => RequestState::Ended(outcome.clone()),
+            None if sequence <= recent.evicted_upto => RequestState::Ended(AdminOutcome::Unknown),
             None => {
-                remembered.insert(sequence, None);
+                recent.insert(sequence, None);
                 RequestState::New
             }
         }
     }
 
     /// Records the outcome of a request.
-    pub(crate) fn ended(&mut self, request: ProposalId, end: AdminOutcome, members: &Membership) {
-        let remembered = self.0.of(request.node, request.incarnation, members);
-        remembered.insert(request.sequence & !FORCED, Some(end));
+    pub(crate) fn ended(&mut self, request: ProposalId, outcome: AdminOutcome, members: &Membership) {
+        let recent = self.0.of(request.node, request.incarnation, members);
+        recent.insert(request.sequence & !FORCED, Some(outcome));
     }
 }
 
 impl RecentRequests {
-    fn insert(&mut self, sequence: u64, end: Option<AdminOutcome>) {
-        self.ends.insert(sequence, end);
-        if self.ends.len() > REMEMBERED_MAX {
+    fn insert(&mut self, sequence: u64, outcome: Option<AdminOutcome>) {
+        self.outcomes.insert(sequence, outcome);
+        if self.outcomes.len() > CACHED_MAX {
             // Prefer to evict a request that has ended, because the outcome of any other request is still to be sent.
-            let ended = self.ends.iter().find(|(_, end)| end.is_some()).map(|(sequence, _)| *sequence);
-            let oldest = ended.or_else(|| self.ends.keys().next().copied()).unwrap_or_default();
-            self.ends.remove(&oldest);
-            self.forgotten = self.forgotten.max(oldest);
+            let ended =
+                self.outcomes.iter().find(|(_, outcome)| outcome.is_some()).map(|(sequence, _)| *sequence);
+            let oldest = ended.or_else(|| self.outcomes.keys().next().copied()).unwrap_or_default();
+            self.outcomes.remove(&oldest);
+            self.evicted_upto = self.evicted_upto.max(oldest);
         }
     }
 }
@@ -91,7 +92,7 @@ mod tests {
     fn an_admin_request_runs_once_and_its_result_can_be_asked_for_again() {
         let mut dedup = AdminDedup::default();
         assert_eq!(take(&mut dedup, 2), RequestState::New);
-        assert_eq!(take(&mut dedup, 2), RequestState::UnderWay);
+        assert_eq!(take(&mut dedup, 2), RequestState::InProgress);
         assert_eq!(take(&mut dedup, 1), RequestState::New, "it was overtaken, or lost at first");
         dedup.ended(request(2), AdminOutcome::Done, &Membership::default());
         assert_eq!(take(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
@@ -104,19 +105,19 @@ mod tests {
     fn the_oldest_ends_are_forgotten_and_nothing_forgotten_is_taken_again() {
         let mut dedup = AdminDedup::default();
         assert_eq!(take(&mut dedup, 1), RequestState::New);
-        for sequence in 2..=REMEMBERED_MAX as u64 + 2 {
+        for sequence in 2..=CACHED_MAX as u64 + 2 {
             take(&mut dedup, sequence);
             dedup.ended(request(sequence), AdminOutcome::NotTaken, &Membership::default());
         }
-        assert_eq!(take(&mut dedup, 1), RequestState::UnderWay, "the oldest of all, but under way");
-        for forgotten in [2, 3] {
-            assert_eq!(take(&mut dedup, forgotten), RequestState::Ended(AdminOutcome::Unknown));
+        assert_eq!(take(&mut dedup, 1), RequestState::InProgress, "the oldest of all, but under way");
+        for evicted_upto in [2, 3] {
+            assert_eq!(take(&mut dedup, evicted_upto), RequestState::Ended(AdminOutcome::Unknown));
         }
         assert_eq!(take(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
         // The cache is bounded even if all requests are in progress.
         let mut busy = AdminDedup::default();
         (1..=1000).for_each(|sequence| drop(take(&mut busy, sequence)));
-        assert_eq!(busy.0.values().map(|remembered| remembered.ends.len()).sum::<usize>(), REMEMBERED_MAX);
+        assert_eq!(busy.0.values().map(|recent| recent.outcomes.len()).sum::<usize>(), CACHED_MAX);
         assert_eq!(take(&mut busy, 1), RequestState::Ended(AdminOutcome::Unknown));
     }
 }

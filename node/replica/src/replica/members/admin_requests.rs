@@ -17,7 +17,7 @@ use consensus_api::{
 
 use crate::message::admin_request::{ADDRESSES, ADMIN, AdminOutcome, AdminRequest, FORCED};
 use crate::message::peer_message::PeerMessage;
-use crate::replica::backoff::Pause;
+use crate::replica::backoff::Backoff;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::admin_dedup::AdminDedup;
@@ -27,25 +27,25 @@ use crate::replica::outputs::Action;
 use crate::replica::requests::proposals::{NODE_STOPPED, TIMED_OUT};
 
 /// Maximum number of pending admin requests on a node.
-const WAITING_MAX: usize = 64;
+const PENDING_MAX: usize = 64;
 
 /// The admin requests of this node that wait for their outcome, and the leader's state for the requests of all nodes.
 #[derive(Debug)]
 pub(crate) struct AdminRequests {
     sequence: u64,
-    waiting: BTreeMap<u64, PendingRequest>,
+    pending: BTreeMap<u64, PendingRequest>,
     /// The requests that other nodes have forwarded to this node.
     dedup: AdminDedup,
     /// The requests that this leader has accepted but not yet passed to the engine.
     pub(crate) checks: QuorumChecks,
     /// Backoff after a temporary rejection.
-    pause: Pause,
+    backoff: Backoff,
     /// While this node has no leader: the time at which forwarded requests fail with an unknown outcome. Otherwise [`Time::MAX`].
-    led_by: Time,
+    leaderless_deadline: Time,
     /// Whether this leader is transferring leadership before it stops.
-    pub(crate) handing_over: bool,
+    pub(crate) is_transferring: bool,
     /// The end of the last leadership transfer's timeout. A new leader before this time is attributed to the transfer.
-    pub(crate) handing_over_until: Time,
+    pub(crate) transfer_deadline: Time,
 }
 
 /// An admin request of this node that has no outcome yet.
@@ -56,41 +56,41 @@ struct PendingRequest {
     /// Whether the quorum check is skipped.
     is_forced: bool,
     /// The generation whose leader the request was forwarded to. Only that leader can report the outcome.
-    handed: Option<Generation>,
+    forwarded_to: Option<Generation>,
     /// Whether the leader has changed since. The new leader completes the change if it is in its log. Otherwise no response arrives.
     orphaned: bool,
     /// The time at which to resend the request, in case the request or the response was lost.
-    repeat_at: Time,
+    resend_at: Time,
     /// The deadline for finding a leader.
-    lead_by: Time,
+    leader_deadline: Time,
     /// The deadline for the outcome.
-    end_by: Time,
+    outcome_deadline: Time,
     /// The upper limit of `outcome_deadline`.
-    patience_ends: Time,
+    outcome_deadline_max: Time,
 }
 
 impl AdminRequests {
     pub(crate) fn new() -> Self {
         Self {
             sequence: 0,
-            waiting: BTreeMap::new(),
+            pending: BTreeMap::new(),
             dedup: AdminDedup::default(),
             checks: QuorumChecks::default(),
-            pause: Pause::default(),
-            led_by: Time::MAX,
-            handing_over: false,
-            handing_over_until: Time::ZERO,
+            backoff: Backoff::default(),
+            leaderless_deadline: Time::MAX,
+            is_transferring: false,
+            transfer_deadline: Time::ZERO,
         }
     }
 
     /// Returns whether an admin request of this node is in progress, or this leader is checking the quorum for a request.
     pub(crate) fn is_busy(&self) -> bool {
-        self.handing_over || !self.waiting.is_empty() || !self.checks.is_empty()
+        self.is_transferring || !self.pending.is_empty() || !self.checks.is_empty()
     }
 
     /// Returns whether an equal request is pending.
     pub(crate) fn waits_for(&self, request: &AdminRequest) -> bool {
-        self.waiting.values().any(|waiting| waiting.request == *request)
+        self.pending.values().any(|pending| pending.request == *request)
     }
 
     fn next_sequence(&mut self, is_forced: bool) -> u64 {
@@ -103,19 +103,19 @@ impl AdminRequests {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let ends = self.waiting.values().map(|waiting| match waiting.handed {
-            Some(_) => waiting.end_by.min(waiting.repeat_at).min(self.led_by),
-            None => waiting.lead_by.min(self.pause.ends_at()),
+        let ends = self.pending.values().map(|pending| match pending.forwarded_to {
+            Some(_) => pending.outcome_deadline.min(pending.resend_at).min(self.leaderless_deadline),
+            None => pending.leader_deadline.min(self.backoff.ends_at()),
         });
         ends.fold(self.checks.next_deadline(), Time::min)
     }
 
     /// Schedules a retry under a new ID, after a backoff. Call it only for a request that certainly did not take effect.
-    fn again(&mut self, sequence: u64, not_before: Time) {
-        if let Some(waiting) = self.waiting.remove(&sequence) {
-            let sequence = self.next_sequence(waiting.is_forced);
-            self.waiting.insert(sequence, PendingRequest { handed: None, orphaned: false, ..waiting });
-            self.pause = Pause::until(not_before);
+    fn retry(&mut self, sequence: u64, not_before: Time) {
+        if let Some(pending) = self.pending.remove(&sequence) {
+            let sequence = self.next_sequence(pending.is_forced);
+            self.pending.insert(sequence, PendingRequest { forwarded_to: None, orphaned: false, ..pending });
+            self.backoff = Backoff::until(not_before);
         }
     }
 }
@@ -127,16 +127,18 @@ impl AdminRequests {
         request: AdminRequest,
         is_forced: bool,
         ticket: u64,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
-        let unsupported = unsupported(&request, cx.can).map(|what| Refusal::Unsupported(what).to_string());
+        let unsupported =
+            unsupported(&request, cx.capabilities).map(|what| Refusal::Unsupported(what).to_string());
         let too_long = || match &request {
-            AdminRequest::Replace { membership } => too_long(in_force, membership, cx),
+            AdminRequest::Replace { membership } => too_long(effective, membership, cx),
             _ => None,
         };
-        let too_many =
-            || (!self.has_room()).then(|| "too many admin requests wait already; ask again later".to_owned());
+        let too_many = || {
+            (!self.has_capacity()).then(|| "too many admin requests wait already; ask again later".to_owned())
+        };
         let refusal = unsupported.or_else(too_long).or_else(too_many);
         match refusal {
             Some(reason) => cx.actions.push(Action::AnswerAdmin(ticket, Err(Error::Refused { reason }))),
@@ -145,81 +147,81 @@ impl AdminRequests {
     }
 
     /// Returns whether another request may be queued.
-    pub(crate) fn has_room(&self) -> bool {
-        self.waiting.len() < WAITING_MAX
+    pub(crate) fn has_capacity(&self) -> bool {
+        self.pending.len() < PENDING_MAX
     }
 
     pub(crate) fn queue(&mut self, request: AdminRequest, is_forced: bool, ticket: u64, cx: &Context) {
-        debug_assert!(self.has_room(), "more admin requests wait than a node may have");
-        let patience = match request {
-            AdminRequest::Transfer { .. } => cx.options.request_deadline,
-            _ => cx.options.change_deadline,
+        debug_assert!(self.has_capacity(), "more admin requests wait than a node may have");
+        let timeout = match request {
+            AdminRequest::Transfer { .. } => cx.config.request_deadline,
+            _ => cx.config.change_deadline,
         };
-        let waiting = PendingRequest {
+        let pending = PendingRequest {
             ticket,
             request,
             is_forced,
-            handed: None,
+            forwarded_to: None,
             orphaned: false,
-            repeat_at: Time::MAX,
-            lead_by: cx.now + cx.options.request_deadline,
-            end_by: cx.now + patience,
-            patience_ends: cx.now + patience,
+            resend_at: Time::MAX,
+            leader_deadline: cx.now + cx.config.request_deadline,
+            outcome_deadline: cx.now + timeout,
+            outcome_deadline_max: cx.now + timeout,
         };
         let sequence = self.next_sequence(is_forced);
-        self.waiting.insert(sequence, waiting);
+        self.pending.insert(sequence, pending);
     }
 
     /// Fails the requests that have timed out, and resends those without a response. `removed` is the index of the entry that removed this
     /// node, if any. Returns the sequence numbers of the requests that still have to be forwarded to the leader.
     pub(crate) fn run(
         &mut self,
-        in_force: &Membership,
+        effective: &Membership,
         removed: Option<Index>,
         cx: &mut Context,
     ) -> Vec<u64> {
-        if self.waiting.is_empty() {
+        if self.pending.is_empty() {
             return Vec::new(); // the common case
         }
-        self.orphan(in_force, cx);
-        self.end_late(removed, cx);
-        self.repeat(cx);
-        if !self.pause.is_over(cx.now) {
+        self.update_deadlines(effective, cx);
+        self.fail_timed_out(removed, cx);
+        self.resend(cx);
+        if !self.backoff.is_over(cx.now) {
             return Vec::new();
         }
-        let open = self.waiting.iter().filter(|(_, waiting)| waiting.handed.is_none());
+        let open = self.pending.iter().filter(|(_, pending)| pending.forwarded_to.is_none());
         open.map(|(sequence, _)| *sequence).collect()
     }
 
-    fn end_late(&mut self, removed: Option<Index>, cx: &mut Context) {
-        let no_leader = Error::NoLeader { waited: cx.options.request_deadline, removed };
-        let is_cut_off = cx.now >= self.led_by;
-        self.waiting.retain(|_, waiting| {
-            let is_late = match waiting.handed {
-                Some(_) => is_cut_off || cx.now >= waiting.end_by,
-                None => cx.now >= waiting.lead_by,
+    fn fail_timed_out(&mut self, removed: Option<Index>, cx: &mut Context) {
+        let no_leader = Error::NoLeader { waited: cx.config.request_deadline, removed };
+        let is_cut_off = cx.now >= self.leaderless_deadline;
+        self.pending.retain(|_, pending| {
+            let is_late = match pending.forwarded_to {
+                Some(_) => is_cut_off || cx.now >= pending.outcome_deadline,
+                None => cx.now >= pending.leader_deadline,
             };
             if is_late {
-                let reason = match waiting.orphaned {
+                let reason = match pending.orphaned {
                     true => LEADER_LOST,
                     false if is_cut_off => CUT_OFF,
                     false => TIMED_OUT,
                 };
-                cx.actions.push(Action::AnswerAdmin(waiting.ticket, Err(waiting.error(reason, &no_leader))));
+                cx.actions.push(Action::AnswerAdmin(pending.ticket, Err(pending.error(reason, &no_leader))));
             }
             !is_late
         });
     }
 
     /// Resends the requests that the current leader has not responded to. The request or the response may have been lost.
-    fn repeat(&mut self, cx: &mut Context) {
-        let EngineStatus { generation, leader, .. } = cx.standing;
+    fn resend(&mut self, cx: &mut Context) {
+        let EngineStatus { generation, leader, .. } = cx.engine_status;
         let leader = leader.filter(|leader| *leader != cx.identity.node);
-        for (sequence, waiting) in &mut self.waiting {
-            if waiting.handed.is_some() && cx.now >= waiting.repeat_at {
-                waiting.repeat_at = cx.now + cx.options.election_timeout_max;
-                if let Some(leader) = leader.filter(|_| waiting.handed == Some(generation)) {
-                    waiting.send(leader, *sequence, cx);
+        for (sequence, pending) in &mut self.pending {
+            if pending.forwarded_to.is_some() && cx.now >= pending.resend_at {
+                pending.resend_at = cx.now + cx.config.election_timeout_max;
+                if let Some(leader) = leader.filter(|_| pending.forwarded_to == Some(generation)) {
+                    pending.send(leader, *sequence, cx);
                 }
             }
         }
@@ -228,35 +230,36 @@ impl AdminRequests {
     /// Shortens the deadlines of requests whose leader was deposed. A deposed leader reports no outcome. The new leader reports it only if
     /// the change reached the log, which shows as a joint membership. Once the membership is not joint, a request waits for 1 more request
     /// timeout.
-    fn orphan(&mut self, in_force: &Membership, cx: &Context) {
-        let standing = cx.standing;
+    fn update_deadlines(&mut self, effective: &Membership, cx: &Context) {
+        let engine_status = cx.engine_status;
         // A candidate may know the last leader, but has no contact with it.
-        let hears_leader = standing.leader.is_some() && standing.role != Role::Candidate;
-        let give_up_at = cx.now + cx.options.request_deadline;
-        self.led_by = if hears_leader { Time::MAX } else { self.led_by.min(give_up_at) };
-        if standing.leader.is_none() {
+        let has_leader = engine_status.leader.is_some() && engine_status.role != Role::Candidate;
+        let give_up_at = cx.now + cx.config.request_deadline;
+        self.leaderless_deadline =
+            if has_leader { Time::MAX } else { self.leaderless_deadline.min(give_up_at) };
+        if engine_status.leader.is_none() {
             return;
         }
-        let is_under_way = in_force.is_joint();
-        for waiting in self.waiting.values_mut() {
-            if waiting.handed.is_some_and(|handed| handed < standing.generation)
-                && (is_under_way || !waiting.orphaned)
+        let is_joint = effective.is_joint();
+        for pending in self.pending.values_mut() {
+            if pending.forwarded_to.is_some_and(|forwarded_to| forwarded_to < engine_status.generation)
+                && (is_joint || !pending.orphaned)
             {
-                waiting.end_by = give_up_at.min(waiting.patience_ends);
-                waiting.orphaned = true;
+                pending.outcome_deadline = give_up_at.min(pending.outcome_deadline_max);
+                pending.orphaned = true;
             }
         }
     }
 
     /// Forwards a request to the leader. If this node is the leader, returns the request instead.
-    pub(crate) fn hand_to_leader(&mut self, sequence: u64, cx: &mut Context) -> Option<AdminRequest> {
-        let (leader, waiting) = (cx.standing.leader?, self.waiting.get_mut(&sequence)?);
-        waiting.handed = Some(cx.standing.generation);
-        waiting.repeat_at = cx.now + cx.options.election_timeout_max;
+    pub(crate) fn forward_to_leader(&mut self, sequence: u64, cx: &mut Context) -> Option<AdminRequest> {
+        let (leader, pending) = (cx.engine_status.leader?, self.pending.get_mut(&sequence)?);
+        pending.forwarded_to = Some(cx.engine_status.generation);
+        pending.resend_at = cx.now + cx.config.election_timeout_max;
         if leader == cx.identity.node {
-            return Some(waiting.request.clone());
+            return Some(pending.request.clone());
         }
-        waiting.send(leader, sequence, cx);
+        pending.send(leader, sequence, cx);
         None
     }
 
@@ -264,19 +267,19 @@ impl AdminRequests {
     fn ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         let result = match outcome {
             AdminOutcome::Done => Ok(()),
-            AdminOutcome::NotTaken => return self.again(sequence, cx.now + cx.options.heartbeat / 4),
+            AdminOutcome::NotTaken => return self.retry(sequence, cx.now + cx.config.heartbeat / 4),
             AdminOutcome::Refused(reason) => Err(Error::Refused { reason }),
             AdminOutcome::Unknown => Err(Error::OutcomeUnknown { reason: LEADER_LOST }),
         };
-        let waiting = self.waiting.remove(&sequence);
-        cx.actions.extend(waiting.map(|waiting| Action::AnswerAdmin(waiting.ticket, result)));
+        let pending = self.pending.remove(&sequence);
+        cx.actions.extend(pending.map(|pending| Action::AnswerAdmin(pending.ticket, result)));
     }
 
     /// Fails all admin requests, because the node is stopping.
     pub(crate) fn fail(&mut self, error: &Error, cx: &mut Context) {
         self.checks.take_all();
-        for waiting in std::mem::take(&mut self.waiting).into_values() {
-            cx.actions.push(Action::AnswerAdmin(waiting.ticket, Err(waiting.error(NODE_STOPPED, error))));
+        for pending in std::mem::take(&mut self.pending).into_values() {
+            cx.actions.push(Action::AnswerAdmin(pending.ticket, Err(pending.error(NODE_STOPPED, error))));
         }
     }
 }
@@ -284,11 +287,11 @@ impl AdminRequests {
 impl PendingRequest {
     /// Returns the error for a request without an outcome: `OutcomeUnknown` with `reason` if it was forwarded, and `otherwise` if not.
     fn error(&self, reason: &'static str, otherwise: &Error) -> Error {
-        if self.handed.is_some() { Error::OutcomeUnknown { reason } } else { otherwise.clone() }
+        if self.forwarded_to.is_some() { Error::OutcomeUnknown { reason } } else { otherwise.clone() }
     }
 
     fn send(&self, leader: NodeId, sequence: u64, cx: &mut Context) {
-        let (generation, incarnation) = (cx.standing.generation, cx.identity.incarnation);
+        let (generation, incarnation) = (cx.engine_status.generation, cx.identity.incarnation);
         let request = self.request.clone();
         cx.send(leader, PeerMessage::AdminRequest { generation, incarnation, sequence, request });
     }
@@ -298,7 +301,7 @@ impl<O> Members<O> {
     /// Routes the outcome of a request of this incarnation to the leadership transfer, the address records or the pending request.
     pub(crate) fn admin_request_ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         match sequence {
-            ADMIN => self.admin.handing_over = false,
+            ADMIN => self.admin.is_transferring = false,
             ADDRESSES => self.peers.records.recorded(&outcome, cx),
             _ => self.admin.ended(sequence, outcome, cx),
         }
@@ -306,10 +309,12 @@ impl<O> Members<O> {
 }
 
 /// Returns the name of the operation that `request` needs, if the engine does not support it.
-fn unsupported(request: &AdminRequest, can: Capabilities) -> Option<&'static str> {
+fn unsupported(request: &AdminRequest, capabilities: Capabilities) -> Option<&'static str> {
     match request {
-        AdminRequest::Transfer { .. } => (!can.leadership_transfer).then_some("a transfer of leadership"),
-        _ => (!can.membership_change).then_some("a change of membership"),
+        AdminRequest::Transfer { .. } => {
+            (!capabilities.leadership_transfer).then_some("a transfer of leadership")
+        }
+        _ => (!capabilities.membership_change).then_some("a change of membership"),
     }
 }
 
@@ -322,20 +327,20 @@ mod tests {
     use crate::replica::context::tests::context;
 
     /// Returns a node that has forwarded 1 request to the leader, with the request's sequence number.
-    fn handed() -> (AdminRequests, u64, Context) {
+    fn forwarded() -> (AdminRequests, u64, Context) {
         let (mut requests, mut cx) = (AdminRequests::new(), context(2));
         requests.queue(AdminRequest::Promote { node: NodeId(3) }, false, 7, &cx);
         let sequence = requests.run(&Membership::default(), None, &mut cx)[0];
-        assert_eq!(requests.hand_to_leader(sequence, &mut cx), None);
+        assert_eq!(requests.forward_to_leader(sequence, &mut cx), None);
         (requests, sequence, cx)
     }
 
     #[test]
     fn a_request_that_did_not_take_effect_is_retried_under_a_new_id() {
-        let (mut requests, sequence, mut cx) = handed();
+        let (mut requests, sequence, mut cx) = forwarded();
         requests.ended(sequence, AdminOutcome::NotTaken, &mut cx);
         assert!(requests.run(&Membership::default(), None, &mut cx).is_empty(), "after a backoff");
-        cx.now = cx.now + cx.options.heartbeat;
+        cx.now = cx.now + cx.config.heartbeat;
         let [again] = requests.run(&Membership::default(), None, &mut cx)[..] else { panic!("one request") };
         assert_ne!(again, sequence);
         requests.ended(again, AdminOutcome::Done, &mut cx);
@@ -344,11 +349,11 @@ mod tests {
 
     #[test]
     fn a_request_that_was_handed_over_ends_unknown_without_a_leader() {
-        let (mut requests, _, mut cx) = handed();
-        cx.standing.leader = None;
+        let (mut requests, _, mut cx) = forwarded();
+        cx.engine_status.leader = None;
         requests.run(&Membership::default(), None, &mut cx);
-        assert_eq!(requests.next_deadline(), cx.now + cx.options.election_timeout_max);
-        cx.now = cx.now + cx.options.request_deadline;
+        assert_eq!(requests.next_deadline(), cx.now + cx.config.election_timeout_max);
+        cx.now = cx.now + cx.config.request_deadline;
         requests.run(&Membership::default(), None, &mut cx);
         let unknown = Err(Error::OutcomeUnknown { reason: CUT_OFF });
         assert_eq!(cx.actions, [Action::AnswerAdmin(7, unknown)]);

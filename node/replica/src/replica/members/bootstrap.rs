@@ -24,7 +24,7 @@ use consensus_api::{
     Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId, Time,
 };
 
-use self::decision::Beginning;
+use self::decision::BootstrapDecision;
 use crate::message::given_state::GivenState;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
@@ -39,33 +39,33 @@ use crate::replica::members::{Members, names};
 pub(crate) struct Bootstrap<O> {
     setup: Setup<O>,
     /// The log summary, with the initial membership.
-    outline: LogSummary,
+    summary: LogSummary,
     /// The digest of this node's initial state.
     pub(crate) state: InitialState,
     /// The other initial members that have responded to this store.
-    met: BTreeMap<NodeId, Met>,
+    responded: BTreeMap<NodeId, Response>,
     /// The checksums of the initial states of members that run version 0.1.1.
     pub(crate) checksums: BTreeMap<NodeId, GivenState>,
     /// Whether all other initial members have responded with a hello and with the same state.
     pub(crate) is_ready: bool,
     /// Set while the snapshot of the initial state is being written.
-    pub(crate) saving: Option<Beginning>,
+    pub(crate) saving: Option<BootstrapDecision>,
     /// A member that reports the cluster as already bootstrapped.
     bootstrapped_by: Option<NodeId>,
     /// A node whose list of initial members differs: its list lacks this node, or this node's list lacks that node.
     differs: Option<NodeId>,
     /// The time of the next round of queries.
-    ask_at: Time,
-    every: Duration,
+    query_at: Time,
+    query_interval: Duration,
     /// The time of the next warning about missing members.
-    complain_at: Time,
+    warn_at: Time,
     /// The text of the last warning.
-    complained: String,
+    last_warning: String,
 }
 
 /// The response of an initial member.
 #[derive(Debug)]
-struct Met {
+struct Response {
     store: StoreId,
     /// The member's hello. `None` for a version before 0.1.2.
     hello: Option<Hello>,
@@ -76,45 +76,45 @@ impl<O: Clone> Bootstrap<O> {
     pub(crate) fn of(
         identity: &Identity,
         setup: &Setup<O>,
-        outline: &LogSummary,
+        summary: &LogSummary,
         snapshot: Option<&SnapshotMark>,
     ) -> Option<Self> {
-        let begins = outline.snapshot.clone().unwrap_or_else(|| SnapshotMark {
+        let begins = summary.snapshot.clone().unwrap_or_else(|| SnapshotMark {
             membership: setup.founders.clone(),
             ..SnapshotMark::default()
         });
-        let is_new = outline.hard_state.is_none()
-            && outline.runs().is_empty()
+        let is_new = summary.hard_state.is_none()
+            && summary.runs().is_empty()
             && snapshot.is_none_or(|snapshot| snapshot.index == begins.index);
         let initial = &begins.membership;
         let knows_all = initial.voters().iter().all(|member| initial.store(*member).is_some());
         if !is_new || knows_all || !initial.is_voter(identity.node) {
             return None;
         }
-        let (mut outline, state) =
-            (outline.clone(), InitialState { index: begins.index, ..InitialState::BLANK });
-        outline.snapshot = Some(begins);
-        let complain_at = setup.now + setup.timing.election_timeout_max;
-        let (setup, every) = (setup.clone(), setup.timing.heartbeat);
+        let (mut summary, state) =
+            (summary.clone(), InitialState { index: begins.index, ..InitialState::BLANK });
+        summary.snapshot = Some(begins);
+        let warn_at = setup.now + setup.timing.election_timeout_max;
+        let (setup, query_interval) = (setup.clone(), setup.timing.heartbeat);
         Some(Self {
-            ask_at: setup.now,
+            query_at: setup.now,
             setup,
-            outline,
+            summary,
             state,
-            met: BTreeMap::new(),
+            responded: BTreeMap::new(),
             checksums: BTreeMap::new(),
             is_ready: false,
             saving: None,
             bootstrapped_by: None,
             differs: None,
-            every,
-            complain_at,
-            complained: String::new(),
+            query_interval,
+            warn_at,
+            last_warning: String::new(),
         })
     }
 
-    pub(crate) const fn outline(&self) -> &LogSummary {
-        &self.outline
+    pub(crate) const fn summary(&self) -> &LogSummary {
+        &self.summary
     }
 
     /// Returns the engine's setup and log summary for the membership `members`, and the writes that record the bootstrap. The log begins
@@ -125,24 +125,24 @@ impl<O: Clone> Bootstrap<O> {
         index: Index,
         now: Time,
     ) -> (Setup<O>, LogSummary, Vec<Op>) {
-        let Self { setup, mut outline, .. } = self;
-        let generation = outline.snapshot.as_ref().map_or(Generation::ZERO, |mark| mark.generation);
+        let Self { setup, mut summary, .. } = self;
+        let generation = summary.snapshot.as_ref().map_or(Generation::ZERO, |mark| mark.generation);
         let mut writes =
             vec![Op::SnapshotMark(SnapshotMark { index, generation, membership: members.clone() })];
         writes.extend((index > Index::ZERO).then_some(Op::Compact { upto: index, generation }));
-        writes.iter().for_each(|op| outline.replay(op));
-        (Setup { founders: members.clone(), now, ..setup }, outline, writes)
+        writes.iter().for_each(|op| summary.replay(op));
+        (Setup { founders: members.clone(), now, ..setup }, summary, writes)
     }
 
     fn initial(&self) -> Membership {
-        self.outline.snapshot.as_ref().map(|mark| mark.membership.clone()).unwrap_or_default()
+        self.summary.snapshot.as_ref().map(|mark| mark.membership.clone()).unwrap_or_default()
     }
 
     /// Returns the other initial members that have not responded.
     pub(crate) fn missing(&self) -> Vec<NodeId> {
         let me = self.setup.node;
-        let unmet = |member: &NodeId| *member != me && !self.met.contains_key(member);
-        self.initial().voters().iter().copied().filter(unmet).collect()
+        let is_missing = |member: &NodeId| *member != me && !self.responded.contains_key(member);
+        self.initial().voters().iter().copied().filter(is_missing).collect()
     }
 
     /// Returns the members that have not responded or, once all have responded, the members that are not ready.
@@ -151,9 +151,9 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     /// Returns the warning that explains why this node cannot vote yet, with the remedy. `mismatched` have a different initial state.
-    fn complaint(&self, odd: &[NodeId]) -> String {
+    fn warning_text(&self, mismatched: &[NodeId]) -> String {
         let given = names(self.initial().voters());
-        if let others @ [_, ..] = odd {
+        if let others @ [_, ..] = mismatched {
             return format!(
                 "the cluster is not bootstrapped: this node was given another state than the initial members {}; give all the same \
                 state or restore the same backup on all, or let the member with the right state bootstrap the cluster alone and add the \
@@ -191,27 +191,35 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        if self.saving.is_some() { Time::MAX } else { self.ask_at.min(self.complain_at) }
+        if self.saving.is_some() { Time::MAX } else { self.query_at.min(self.warn_at) }
     }
 
     /// Records a response to this store. Only initial members count, not members that were added later.
-    fn meets(&mut self, member: NodeId, store: StoreId, hello: Option<Hello>) {
+    fn record_response(&mut self, member: NodeId, store: StoreId, hello: Option<Hello>) {
         if self.initial().is_voter(member) {
             self.differs = self.differs.filter(|other| *other != member); // the node was restarted
             // A response from before the member's upgrade may arrive late.
-            let earlier = self.met.get(&member).filter(|met| met.store == store).and_then(|met| met.hello);
-            self.met.insert(member, Met { store, hello: hello.or(earlier) });
+            let earlier = self
+                .responded
+                .get(&member)
+                .filter(|response| response.store == store)
+                .and_then(|response| response.hello);
+            self.responded.insert(member, Response { store, hello: hello.or(earlier) });
         }
     }
 
     /// Returns the initial membership with all store IDs, once they are known.
     fn complete(&self, own: StoreId) -> Option<Membership> {
         let mut knows_all = self.missing().is_empty();
-        knows_all |= mutated("node/founded-without-all") && !self.met.is_empty();
+        knows_all |= mutated("node/founded-without-all") && !self.responded.is_empty();
         if !knows_all {
             return None;
         }
-        let known = self.met.iter().map(|(node, met)| (*node, met.store)).chain([(self.setup.node, own)]);
+        let known = self
+            .responded
+            .iter()
+            .map(|(node, response)| (*node, response.store))
+            .chain([(self.setup.node, own)]);
         known
             .into_iter()
             .try_fold(self.initial(), |initial, (node, store)| initial.with_store(node, store).ok())
@@ -220,23 +228,25 @@ impl<O: Clone> Bootstrap<O> {
 
 impl<O: Clone> Members<O> {
     /// Continues the bootstrap, if one is in progress. Returns the decision once it is made.
-    pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<Beginning> {
+    pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<BootstrapDecision> {
         let bootstrap = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none())?;
-        let odd = bootstrap.with_other_state(self.before_log.checksum());
+        let mismatched = bootstrap.with_other_state(self.before_log.checksum());
         // A host does not know which groups its damaged log contained. A substitute store does not respond, so all responders are new
         // stores.
-        let are_all_new = !bootstrap.met.is_empty() && bootstrap.bootstrapped_by.is_none();
+        let are_all_new = !bootstrap.responded.is_empty() && bootstrap.bootstrapped_by.is_none();
         if cx.is_hosted && are_all_new && bootstrap.missing().is_empty() {
-            self.stores.begin_anew();
+            self.stores.clear_substitute();
         }
         let is_substitute = self.stores.is_substitute();
-        let initial = bootstrap.complete(cx.identity.store).filter(|_| odd.is_empty() && !is_substitute);
+        let initial =
+            bootstrap.complete(cx.identity.store).filter(|_| mismatched.is_empty() && !is_substitute);
         let was_ready = bootstrap.is_ready;
         bootstrap.is_ready = initial.is_some() && bootstrap.all_know_cluster_ids();
-        let beginning = initial.and_then(|members| bootstrap.beginning(&cx.identity, members));
+        let decision = initial.and_then(|members| bootstrap.decision(&cx.identity, members));
         if bootstrap.is_ready && !was_ready {
-            let met: Vec<_> = bootstrap.met.iter().map(|(member, met)| (*member, met.store)).collect();
-            for (member, asked) in met {
+            let responded: Vec<_> =
+                bootstrap.responded.iter().map(|(member, response)| (*member, response.store)).collect();
+            for (member, asked) in responded {
                 self.send_hello(
                     member,
                     &PeerMessage::StoreVerdict { asked, verdict: StoreVerdict::Bootstrapping },
@@ -244,30 +254,30 @@ impl<O: Clone> Members<O> {
                 );
             }
         }
-        if beginning.is_none() {
-            self.retry_bootstrap(&odd, cx);
+        if decision.is_none() {
+            self.retry_bootstrap(&mismatched, cx);
         }
-        beginning
+        decision
     }
 
     /// Queries the other initial members again, and warns the operator about the wait. `mismatched` have a different initial state.
-    fn retry_bootstrap(&mut self, odd: &[NodeId], cx: &mut Context) {
+    fn retry_bootstrap(&mut self, mismatched: &[NodeId], cx: &mut Context) {
         let (Some(bootstrap), is_substitute) = (&mut self.bootstrap, self.stores.is_substitute()) else {
             return;
         };
         let mut asked = Vec::new();
-        if bootstrap.ask_at <= cx.now {
-            bootstrap.ask_at = cx.now + bootstrap.every;
+        if bootstrap.query_at <= cx.now {
+            bootstrap.query_at = cx.now + bootstrap.query_interval;
             asked = bootstrap.waits_for();
         }
-        if bootstrap.complain_at <= cx.now {
-            bootstrap.complain_at = cx.now + bootstrap.setup.timing.election_timeout_max;
+        if bootstrap.warn_at <= cx.now {
+            bootstrap.warn_at = cx.now + bootstrap.setup.timing.election_timeout_max;
             // Members that have responded may have completed the bootstrap by now. They report that when queried.
-            asked.extend(bootstrap.met.keys());
-            let complaint = bootstrap.complaint(odd);
-            if bootstrap.complained != complaint && self.stores.own_refusal().is_none() {
-                bootstrap.complained.clone_from(&complaint);
-                cx.note(if is_substitute { damaged(&bootstrap.missing()) } else { complaint });
+            asked.extend(bootstrap.responded.keys());
+            let warning = bootstrap.warning_text(mismatched);
+            if bootstrap.last_warning != warning && self.stores.own_refusal().is_none() {
+                bootstrap.last_warning.clone_from(&warning);
+                cx.warn(if is_substitute { damaged(&bootstrap.missing()) } else { warning });
             }
         }
         asked.into_iter().for_each(|member| self.query_store(member, cx));
@@ -286,20 +296,20 @@ impl<O: Clone> Members<O> {
         &mut self,
         from: NodeId,
         store: StoreId,
-        in_force: &Membership,
+        effective: &Membership,
         as_of: Index,
         cx: &mut Context,
     ) {
-        let mut asks_back = false;
+        let mut queries_back = false;
         let verdict = match &mut self.bootstrap {
             // A cluster existed, so a node that tries to bootstrap has lost its data.
             Some(_) if self.stores.is_substitute() => return,
             Some(bootstrap) if bootstrap.initial().is_voter(from) => {
-                if bootstrap.met.get(&from).is_some_and(|met| met.store != store) {
-                    bootstrap.met.remove(&from); // the member has another store now, and has to respond again
+                if bootstrap.responded.get(&from).is_some_and(|response| response.store != store) {
+                    bootstrap.responded.remove(&from); // the member has another store now, and has to respond again
                     bootstrap.checksums.remove(&from);
                 }
-                asks_back = !bootstrap.met.contains_key(&from);
+                queries_back = !bootstrap.responded.contains_key(&from);
                 StoreVerdict::Bootstrapping
             }
             Some(bootstrap) => {
@@ -307,13 +317,13 @@ impl<O: Clone> Members<O> {
                 StoreVerdict::Unknown { as_of: Index::ZERO }
             }
             // This node is itself waiting to be added, and knows no members.
-            None if in_force.members().next().is_none() => {
+            None if effective.members().next().is_none() => {
                 return self.send_hello(from, &PeerMessage::Hello, cx);
             }
-            None => match in_force.store(from) {
+            None => match effective.store(from) {
                 Some(known) => StoreVerdict::KnownBy(known),
-                None if in_force.is_voter(from) => StoreVerdict::KnownBy(StoreId::default()),
-                None if in_force.contains(from) => StoreVerdict::Awaited,
+                None if effective.is_voter(from) => StoreVerdict::KnownBy(StoreId::default()),
+                None if effective.contains(from) => StoreVerdict::Awaited,
                 // The removal may never be committed, and this node must not guess the member's store.
                 None if self.removal.knows(from) => return self.send_hello(from, &PeerMessage::Hello, cx),
                 None => StoreVerdict::Unknown { as_of },
@@ -322,7 +332,7 @@ impl<O: Clone> Members<O> {
         self.before_log.send_checksum(from, cx);
         // Query before responding, so that the other node responds to this node before it can vote. Otherwise it could commit an entry with
         // a third member and stop, and this node could never replace it in the quorum.
-        if asks_back {
+        if queries_back {
             self.send_hello(from, &PeerMessage::StoreQuery, cx);
         }
         self.send_hello(from, &PeerMessage::StoreVerdict { asked: store, verdict }, cx);
@@ -336,7 +346,7 @@ impl<O: Clone> Members<O> {
         store: StoreId,
         verdict: StoreVerdict,
         hello: Option<Hello>,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) -> bool {
         let Some(bootstrap) = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none()) else {
@@ -345,25 +355,27 @@ impl<O: Clone> Members<O> {
         let (own, is_known) = (cx.identity.store, verdict.accepts(cx.identity.store));
         // A restored log may continue only the cluster that began with the same state.
         let is_foreign = |origin: &Origin| {
-            let is_restored = bootstrap.outline.snapshot_index() > Index::ZERO;
+            let is_restored = bootstrap.summary.snapshot_index() > Index::ZERO;
             is_restored && origin.initial.is_none_or(|initial| !initial.matches(&bootstrap.state))
         };
         let foreign = hello.and_then(|hello| hello.origin).filter(is_foreign);
         match verdict {
-            StoreVerdict::Bootstrapping => bootstrap.meets(from, store, hello),
+            StoreVerdict::Bootstrapping => bootstrap.record_response(from, store, hello),
             StoreVerdict::Awaited if foreign.is_some() => {
-                cx.note(other_cluster(from, None, foreign.map(|origin| origin.id)));
+                cx.warn(other_cluster(from, None, foreign.map(|origin| origin.id)));
             }
             StoreVerdict::KnownBy(known) if known == own && self.stores.is_substitute() => return true,
             StoreVerdict::KnownBy(_) if is_known => {
                 bootstrap.bootstrapped_by = Some(from);
-                bootstrap.meets(from, store, hello);
+                bootstrap.record_response(from, store, hello);
             }
-            StoreVerdict::KnownBy(known) => self.is_refused(from, store, known, in_force, cx),
+            StoreVerdict::KnownBy(known) => self.own_store_refused(from, store, known, effective, cx),
             StoreVerdict::Awaited => return true,
             // The sender is also bootstrapping, or knows of no committed entry in its cluster.
             StoreVerdict::Unknown { as_of: Index::ZERO } => bootstrap.differs = Some(from),
-            StoreVerdict::Unknown { .. } => self.is_refused(from, store, StoreId::default(), in_force, cx),
+            StoreVerdict::Unknown { .. } => {
+                self.own_store_refused(from, store, StoreId::default(), effective, cx);
+            }
             StoreVerdict::KnownSince { .. } => {} // sent only to a node that rejects stores, which a bootstrapping node never does
         }
         false

@@ -16,7 +16,7 @@ use crate::replica::Replica;
 use crate::replica::members::admin_requests::AdminRequests;
 use crate::replica::members::admin_requests::leader_side::too_long;
 use crate::replica::members::admin_requests::quorum_check::{QuorumCheck, Verdict};
-use crate::replica::requests::proposals::Unawaited;
+use crate::replica::requests::proposals::InternalProposal;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sets the state machine version that this node runs. The default is 0.
@@ -25,15 +25,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Sets the schema of this node's commands, which is unknown until then.
-    pub fn set_command_form(&mut self, form: PayloadSchema) {
-        self.members.versions.forms.set_own(Arc::new(form));
+    pub fn set_command_form(&mut self, schema: PayloadSchema) {
+        self.members.versions.schemas.set_own(Arc::new(schema));
     }
 
     /// Replaces the options and the command schema with equal values that the groups of a host share, to save memory.
     #[doc(hidden)]
-    pub fn share(&mut self, options: Arc<NodeConfig>, form: Arc<PayloadSchema>) {
-        self.cx.options = options;
-        self.members.versions.forms.set_own(form);
+    pub fn share_config(&mut self, config: Arc<NodeConfig>, schema: Arc<PayloadSchema>) {
+        self.cx.config = config;
+        self.members.versions.schemas.set_own(schema);
     }
 
     /// Sets the address at which other nodes reach this node.
@@ -52,24 +52,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !E::CAPABILITIES.membership_change {
             return;
         }
-        let in_force = self.engine.membership();
-        if let Some(removed) = self.members.removal.check(in_force, &mut self.cx) {
+        let effective = self.engine.membership();
+        if let Some(removed) = self.members.removal.check(effective, &mut self.cx) {
             self.requests.fail_queued(&Error::NoLeader { waited: Duration::ZERO, removed: Some(removed) });
         }
-        self.members.ask_for_vote(in_force, &self.cx);
+        self.members.request_promotion(effective, &self.cx);
     }
 
     /// Exchanges versions with the other members, and proposes a new version once all of them run it.
     #[cold]
     pub(crate) fn exchange_versions(&mut self) {
         let is_bootstrapping = self.members.is_bootstrapping();
-        let (in_force, versions) = (self.engine.membership(), &mut self.members.versions);
+        let (effective, versions) = (self.engine.membership(), &mut self.members.versions);
         if !is_bootstrapping {
-            versions.greet_all(in_force, &mut self.cx);
+            versions.broadcast_schema_digest(effective, &mut self.cx);
         }
-        if let Some(version) = versions.exchange(in_force, is_bootstrapping, &mut self.cx) {
+        if let Some(version) = versions.exchange(effective, is_bootstrapping, &mut self.cx) {
             let body = version.agreement(Origin::proposed_id(&self.cx.identity));
-            self.requests.proposals.push_unawaited(self.cx.now, Unawaited::Agreement, body);
+            self.requests.proposals.push_internal(self.cx.now, InternalProposal::Agreement, body);
         }
     }
 
@@ -79,16 +79,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !E::CAPABILITIES.membership_change {
             return;
         }
-        let (in_force, members, cx) = (self.engine.membership(), &mut *self.members, &mut self.cx);
+        let (effective, members, cx) = (self.engine.membership(), &mut *self.members, &mut self.cx);
         let peers = &mut members.peers;
-        peers.discovery.discover(in_force, &members.versions, cx);
-        let has_news = std::mem::take(&mut peers.discovery.is_news);
-        peers.records.follow(cx.now, cx.leads().then_some(cx.standing.generation), has_news);
-        if peers.records.resumes_handing_over() {
-            members.admin.handing_over = false;
+        peers.discovery.discover(effective, &members.versions, cx);
+        let have_connections_changed = std::mem::take(&mut peers.discovery.have_connections_changed);
+        peers.records.set_leadership(
+            cx.now,
+            cx.leads().then_some(cx.engine_status.generation),
+            have_connections_changed,
+        );
+        if peers.records.resume_transfer() {
+            members.admin.is_transferring = false;
             return self.hand_over(self.cx.now);
         }
-        if let Some(membership) = members.addresses_to_record(in_force, cx) {
+        if let Some(membership) = members.addresses_to_record(effective, cx) {
             let proposal = cx.proposal(ADDRESSES);
             self.step(Event::ChangeMembership { proposal, membership });
         }
@@ -97,9 +101,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Passes membership changes to the transport, and recomputes whether the members are steady.
     #[cold]
     pub(crate) fn review_members(&mut self) {
-        let in_force = self.engine.membership();
-        self.members.peers.update(self.cx.now, in_force, self.log.commit, &mut self.cx.actions);
-        self.members.review(in_force, &self.cx);
+        let effective = self.engine.membership();
+        self.members.peers.update(self.cx.now, effective, self.log.commit, &mut self.cx.actions);
+        self.members.review(effective, &self.cx);
     }
 
     /// Submits an admin request. `ticket` is returned with the outcome in [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
@@ -123,32 +127,32 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let removed = self.removal().map(|removal| removal.at);
         for sequence in self.members.admin.run(self.engine.membership(), removed, &mut self.cx) {
-            if let Some(request) = self.members.admin.hand_to_leader(sequence, &mut self.cx) {
-                self.carry_out_admin_request(self.cx.proposal(sequence), &request);
+            if let Some(request) = self.members.admin.forward_to_leader(sequence, &mut self.cx) {
+                self.begin_admin_request(self.cx.proposal(sequence), &request);
             }
         }
     }
 
     /// Handles an admin request that another node forwarded to the leader of `generation`.
-    pub(crate) fn take_admin_request(
+    pub(crate) fn handle_forwarded_admin_request(
         &mut self,
         generation: Generation,
         id: ProposalId,
         request: &AdminRequest,
     ) {
-        let in_force = self.engine.membership();
-        if !AdminRequests::is_admin_request(id) || !self.members.is_new_request(id, in_force, &mut self.cx) {
+        let effective = self.engine.membership();
+        if !AdminRequests::is_admin_request(id) || !self.members.is_new_request(id, effective, &mut self.cx) {
             return;
         }
         if self.cx.leads_in(generation) {
-            self.carry_out_admin_request(id, request);
+            self.begin_admin_request(id, request);
         } else if self.cx.has_led(generation) {
             // As for a forwarded proposal, report `NotTaken` only if this incarnation is certain that the request was never accepted.
-            self.members.end_request(id, AdminOutcome::NotTaken, in_force, &mut self.cx);
+            self.members.end_request(id, AdminOutcome::NotTaken, effective, &mut self.cx);
         }
     }
 
-    fn carry_out_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
+    fn begin_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
         let check = self.members.admin.checks.begin(id, request.clone(), &self.cx);
         self.continue_admin_request(check);
     }
@@ -156,12 +160,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Passes a request to the engine once its new quorum is confirmed. Each call applies the request to the current membership, which may
     /// change during the wait.
     fn continue_admin_request(&mut self, check: QuorumCheck) {
-        let (id, in_force) = (check.id, self.engine.membership());
-        let outcome = match check.request.apply(in_force) {
+        let (id, effective) = (check.id, self.engine.membership());
+        let outcome = match check.request.apply(effective) {
             _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => AdminOutcome::NotTaken,
             Ok(Some(next)) => {
-                let next = self.members.peers.with_moves(next, in_force, &self.cx);
-                let verdict = match too_long(in_force, &next, &self.cx) {
+                let next = self.members.peers.with_moves(next, effective, &self.cx);
+                let verdict = match too_long(effective, &next, &self.cx) {
                     Some(reason) => Verdict::Failed(AdminOutcome::Refused(reason)),
                     None if id.sequence & FORCED != 0 => Verdict::Confirmed,
                     None => check.verdict(&self.engine, &next, &self.cx),
@@ -171,7 +175,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                         return self.step(Event::ChangeMembership { proposal: id, membership: next });
                     }
                     Verdict::Pending => {
-                        if self.members.admin.checks.keep(check, in_force, &next, &mut self.cx) {
+                        if self.members.admin.checks.keep(check, effective, &next, &mut self.cx) {
                             return;
                         }
                         AdminOutcome::NotTaken
@@ -185,7 +189,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             Err(reason) => AdminOutcome::Refused(reason),
         };
-        self.members.end_request(id, outcome, in_force, &mut self.cx);
+        self.members.end_request(id, outcome, effective, &mut self.cx);
     }
 
     /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop. [`is_quiet`](Self::is_quiet) returns
@@ -195,20 +199,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let mut can = E::CAPABILITIES.leadership_transfer;
         can &= !mutated("node/leaves-without-handing-over");
         if can && self.cx.leads() {
-            self.members.admin.handing_over = true;
-            if !self.members.peers.records.delays_handing_over() {
-                self.hand_over_to(None);
+            self.members.admin.is_transferring = true;
+            if !self.members.peers.records.defer_transfer() {
+                self.transfer_leadership_to(None);
             }
         }
     }
 
     /// Transfers leadership to `to`, or to a member that the engine chooses.
-    pub(crate) fn hand_over_to(&mut self, to: Option<NodeId>) {
+    pub(crate) fn transfer_leadership_to(&mut self, to: Option<NodeId>) {
         self.transfer_leadership(self.cx.proposal(ADMIN), to);
     }
 
     fn transfer_leadership(&mut self, proposal: ProposalId, to: Option<NodeId>) {
-        self.members.admin.handing_over_until = self.cx.now + self.cx.options.election_timeout_max;
+        self.members.admin.transfer_deadline = self.cx.now + self.cx.config.election_timeout_max;
         self.step(Event::TransferLeadership { proposal, to });
     }
 }

@@ -33,7 +33,7 @@ impl<O: Clone> Members<O> {
         Hello {
             origin: cx.origin.get().copied(),
             initial: self.bootstrap.as_ref().map(|bootstrap| bootstrap.state),
-            is_empty: !has_members && cx.standing.last.max(cx.standing.commit) == Index::ZERO,
+            is_empty: !has_members && cx.engine_status.last.max(cx.engine_status.commit) == Index::ZERO,
             is_ready: self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.is_ready),
         }
     }
@@ -49,14 +49,14 @@ impl<O: Clone> Members<O> {
         &self,
         peer: NodeId,
         store: StoreId,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &Context,
     ) -> bool {
         let is_recorded = |members: &Membership| members.store(peer) == Some(store);
         // A new member that runs a version without cluster IDs does not respond to a handshake.
         let is_unchecked =
-            cx.origin.get().is_none() && in_force.contains(peer) && in_force.store(peer).is_none();
-        is_recorded(in_force)
+            cx.origin.get().is_none() && effective.contains(peer) && effective.store(peer).is_none();
+        is_recorded(effective)
             || is_recorded(self.removal.members_as_of().1)
             || is_unchecked
             || self.handshakes.get(&peer) == Some(&(store, Relation::SameCluster))
@@ -74,9 +74,9 @@ impl<O: Clone> Members<O> {
     }
 
     /// Returns whether `member` must not get entries yet, because no store of it is recorded or has completed the handshake.
-    pub(crate) fn lacks_handshake(&self, member: NodeId, in_force: &Membership, cx: &Context) -> bool {
-        in_force.store(member).is_none()
-            && in_force.contains(member)
+    pub(crate) fn lacks_handshake(&self, member: NodeId, effective: &Membership, cx: &Context) -> bool {
+        effective.store(member).is_none()
+            && effective.contains(member)
             && cx.origin.get().is_some()
             && self.handshakes.get(&member).is_none_or(|(_, relation)| *relation != Relation::SameCluster)
     }
@@ -89,27 +89,27 @@ impl<O: Clone> Members<O> {
         store: StoreId,
         hello: Option<Hello>,
         verdict: Option<StoreVerdict>,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) -> Relation {
-        if in_force.store(peer) == Some(store) {
+        if effective.store(peer) == Some(store) {
             return Relation::SameCluster;
         }
         let own = self.hello(cx);
-        let mut relation = relation(&own, hello.as_ref(), Acquaintance::of(verdict, cx.identity.store));
+        let mut relation = relation(&own, hello.as_ref(), PeerRecord::of(verdict, cx.identity.store));
         if mutated("node/any-cluster-id") {
             relation = if relation == Relation::Undecided { relation } else { Relation::SameCluster };
         }
         let other = hello.and_then(|hello| hello.origin);
-        let is_news = relation != Relation::Undecided
+        let is_new = relation != Relation::Undecided
             && self.handshakes.insert(peer, (store, relation)) != Some((store, relation));
         match (relation, other) {
             (Relation::SameCluster, Some(origin)) if cx.origin.shared.set(origin).is_ok() => {
                 self.send_hello(peer, &PeerMessage::Hello, cx);
             }
-            (Relation::OtherCluster, _) if is_news => {
-                self.stores.refuse_quietly(peer, store, in_force);
-                cx.note(other_cluster(peer, own.origin.map(|own| own.id), other.map(|other| other.id)));
+            (Relation::OtherCluster, _) if is_new => {
+                self.stores.refuse_quietly(peer, store, effective);
+                cx.warn(other_cluster(peer, own.origin.map(|own| own.id), other.map(|other| other.id)));
             }
             _ => {}
         }
@@ -119,31 +119,31 @@ impl<O: Clone> Members<O> {
 
 /// The entry for this node in a peer's membership, according to the peer's verdict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Acquaintance {
+enum PeerRecord {
     /// The peer gave no verdict.
-    Unasked,
+    NoVerdict,
     /// The peer's membership records this node's store.
     Recorded,
     /// The peer's membership lists this node, without a store.
     Listed,
     /// The peer's membership lacks this node, or records another store for it.
-    Stranger,
+    Unknown,
 }
 
-impl Acquaintance {
+impl PeerRecord {
     fn of(verdict: Option<StoreVerdict>, own: StoreId) -> Self {
         match verdict {
-            None | Some(StoreVerdict::KnownSince { .. }) => Self::Unasked,
+            None | Some(StoreVerdict::KnownSince { .. }) => Self::NoVerdict,
             Some(StoreVerdict::Awaited | StoreVerdict::KnownBy(StoreId(0))) => Self::Listed,
             Some(StoreVerdict::KnownBy(known)) if known == own => Self::Recorded,
-            Some(_) => Self::Stranger,
+            Some(_) => Self::Unknown,
         }
     }
 }
 
 /// Decides whether a peer belongs to the same cluster. `other` is `None` for a peer that runs a version before 0.1.2.
-fn relation(own: &Hello, other: Option<&Hello>, known: Acquaintance) -> Relation {
-    use Acquaintance::{Listed, Recorded, Unasked};
+fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
+    use PeerRecord::{Listed, NoVerdict, Recorded};
     use Relation::{OtherCluster, SameCluster, Undecided};
 
     match (own.origin, other.and_then(|other| other.origin)) {
@@ -157,7 +157,7 @@ fn relation(own: &Hello, other: Option<&Hello>, known: Acquaintance) -> Relation
         // Neither cluster has an ID, so they are indistinguishable.
         (None, None) => SameCluster,
         (Some(_), None) if other.is_some_and(|other| other.is_empty || other.initial.is_some()) => Undecided,
-        _ if known == Unasked => Undecided,
+        _ if known == NoVerdict => Undecided,
         // One node has data without a cluster ID, and the nodes were never members of one cluster.
         _ => OtherCluster,
     }
@@ -178,7 +178,7 @@ pub(super) fn other_cluster(peer: NodeId, own: Option<ClusterId>, other: Option<
 
 #[cfg(test)]
 mod tests {
-    use super::Acquaintance::{Listed, Recorded, Stranger, Unasked};
+    use super::PeerRecord::{Listed, NoVerdict, Recorded, Unknown};
     use super::Relation::{OtherCluster, SameCluster, Undecided};
     use super::*;
     use crate::origin::Origin;
@@ -201,7 +201,7 @@ mod tests {
             (empty, None, [Undecided, SameCluster, SameCluster, Undecided]),
         ] {
             let found =
-                [Unasked, Recorded, Listed, Stranger].map(|known| relation(&own, other.as_ref(), known));
+                [NoVerdict, Recorded, Listed, Unknown].map(|known| relation(&own, other.as_ref(), known));
             assert_eq!(found, expected, "{own:?} and {other:?}");
         }
     }

@@ -8,7 +8,7 @@ use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, SharedOrigin};
-use crate::replica::members::bootstrap::decision::Beginning;
+use crate::replica::members::bootstrap::decision::BootstrapDecision;
 use crate::replica::members::handshake::Relation;
 use crate::replica::{ApplyWork, Replica};
 
@@ -48,7 +48,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn guard_first_entry(&mut self, applied: Index) {
         let is_described = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
         let has_joined =
-            self.engine.membership().members().next().is_some() || self.cx.standing.last > Index::ZERO;
+            self.engine.membership().members().next().is_some() || self.cx.engine_status.last > Index::ZERO;
         if !is_described && has_joined && self.log.compacted == Index::ZERO {
             self.apply.queue.guard_first_entry(applied);
         }
@@ -78,16 +78,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Continues the bootstrap, if one is in progress. The node can vote only after the initial state is durable.
     #[cold]
     pub(crate) fn continue_bootstrap(&mut self) {
-        let Some(beginning) = self.members.continue_bootstrap(&mut self.cx) else { return };
+        let Some(decision) = self.members.continue_bootstrap(&mut self.cx) else { return };
         let Some(bootstrap) = &mut self.members.bootstrap else { return };
-        if let Some(origin) = beginning.origin {
+        if let Some(origin) = decision.origin {
             self.cx.origin.shared.get_or_init(|| origin);
         }
         if bootstrap.state.index <= self.apply.snapshot {
-            return self.become_member(beginning.members);
+            return self.become_member(decision.members);
         }
-        self.out.apply.extend([ApplyWork::Bootstrapped(beginning.members.clone()), ApplyWork::Snapshot]);
-        bootstrap.saving = Some(beginning);
+        self.out.apply.extend([ApplyWork::Bootstrapped(decision.members.clone()), ApplyWork::Snapshot]);
+        bootstrap.saving = Some(decision);
     }
 
     /// Returns whether the snapshot of the initial state is being written.
@@ -99,10 +99,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles the result of writing the initial state: the index of the durable snapshot, or the cause of the failure.
     pub(crate) fn initial_state_saved(&mut self, index: Result<Index, String>) {
         let saving = self.members.bootstrap.as_ref().and_then(|bootstrap| bootstrap.saving.clone());
-        let Some(Beginning { members, .. }) = saving else { return };
+        let Some(BootstrapDecision { members, .. }) = saving else { return };
         let index = match index {
             Ok(index) => index,
-            Err(cause) => return self.stop(unsaved(&cause)),
+            Err(cause) => return self.stop(initial_state_error(&cause)),
         };
         self.apply.queue.applied_upto(index);
         self.apply.queue.skip_to(index);
@@ -115,8 +115,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Ends the bootstrap, and starts the engine with `members`. With an empty membership, the node waits to be added.
     pub(crate) fn become_member(&mut self, members: Membership) {
         let Some(bootstrap) = self.members.bootstrap.take() else { return };
-        let (setup, outline, writes) = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
-        match E::recover(setup, &outline) {
+        let (setup, summary, writes) = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
+        match E::recover(setup, &summary) {
             Ok(engine) => self.engine = engine,
             Err(error) => return self.stop(error.to_string()),
         }
@@ -150,19 +150,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.members.is_bootstrapping() {
             return Relation::Undecided;
         }
-        let in_force = self.engine.membership();
-        let was_known = self.members.is_of_cluster(peer, store, in_force, &self.cx);
-        let relation = self.members.handshake(peer, store, hello, verdict, in_force, &mut self.cx);
+        let effective = self.engine.membership();
+        let was_known = self.members.is_of_cluster(peer, store, effective, &self.cx);
+        let relation = self.members.handshake(peer, store, hello, verdict, effective, &mut self.cx);
         if relation == Relation::Undecided
             && hello.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
         {
             // An empty node sends no other message, so only this check detects a member that has lost its data.
-            self.members.admits(peer, store, in_force, &mut self.cx);
+            self.members.admits(peer, store, effective, &mut self.cx);
         }
         self.store_origin();
         if relation == Relation::SameCluster && !was_known {
             self.record_store(peer, store);
-            if self.cx.standing.leader == Some(self.cx.identity.node) {
+            if self.cx.engine_status.leader == Some(self.cx.identity.node) {
                 // The peer has dropped all messages that it received before the handshake.
                 self.step(Event::Connected(peer));
             }
@@ -210,6 +210,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 /// Returns the error message for an initial state that could not be written as a snapshot.
-pub(crate) fn unsaved(cause: &str) -> String {
+pub(crate) fn initial_state_error(cause: &str) -> String {
     format!("the state that the cluster is to begin with cannot be kept: {cause}")
 }

@@ -45,19 +45,19 @@ pub(crate) struct Members<O> {
 impl<O> Members<O> {
     pub(crate) fn recover(
         identity: &Identity,
-        options: &NodeConfig,
+        config: &NodeConfig,
         initial_members: &Membership,
-        outline: &LogSummary,
+        summary: &LogSummary,
         is_substitute: bool,
         snapshot: Option<&SnapshotMark>,
         bootstrap: Option<Box<Bootstrap<O>>>,
     ) -> Self {
         Self {
             admin: AdminRequests::new(),
-            peers: TransportPeers::new(options.election_timeout_min * 4, outline),
+            peers: TransportPeers::new(config.election_timeout_min * 4, summary),
             stores: StoreGuard::new(is_substitute),
-            removal: RemovalDetector::recover(identity.node, initial_members, snapshot, outline),
-            before_log: StateBeforeLog::recover(snapshot, outline),
+            removal: RemovalDetector::recover(identity.node, initial_members, snapshot, summary),
+            before_log: StateBeforeLog::recover(snapshot, summary),
             handshakes: Handshakes::default(),
             bootstrap,
             versions: Versions::new(),
@@ -77,16 +77,16 @@ impl<O> Members<O> {
         &mut self,
         from: NodeId,
         version: ClusterVersion,
-        form: u32,
+        schema: u32,
         asks: bool,
         cx: &mut Context,
     ) {
         self.peers.records.version_received(from);
         if cx.origin.get().is_some() && !version.has_cluster_ids() {
-            cx.note(format!("node {from} runs a version before 0.1.2, which cannot be a member of a cluster that has an ID; upgrade it"));
+            cx.warn(format!("node {from} runs a version before 0.1.2, which cannot be a member of a cluster that has an ID; upgrade it"));
         }
-        if self.versions.hear(from, version, form, asks, cx) {
-            self.peers.discovery.ask(cx.now);
+        if self.versions.record_report(from, version, schema, asks, cx) {
+            self.peers.discovery.query_now(cx.now);
         }
     }
 }

@@ -30,26 +30,29 @@ impl<O> Members<O> {
         node: NodeId,
         lost: StoreId,
         store: StoreId,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &Context,
     ) {
-        if cx.leads() && in_force.store(node) == Some(lost) {
-            self.ask_once(AdminRequest::Readmit { node, lost, store }, cx);
+        if cx.leads() && effective.store(node) == Some(lost) {
+            self.queue_once(AdminRequest::Readmit { node, lost, store }, cx);
         }
     }
 
     /// Requests this node's promotion if it is a returning learner. A rejected request is repeated periodically.
-    pub(crate) fn ask_for_vote(&mut self, in_force: &Membership, cx: &Context) {
-        let (node, every) = (cx.identity.node, cx.options.election_timeout_max * 4);
-        if self.removal.asks_for_vote(cx.now, every) && in_force.returns(node) && cx.is_listed_in(in_force) {
-            self.ask_once(AdminRequest::Promote { node }, cx);
+    pub(crate) fn request_promotion(&mut self, effective: &Membership, cx: &Context) {
+        let (node, every) = (cx.identity.node, cx.config.election_timeout_max * 4);
+        if self.removal.is_promotion_due(cx.now, every)
+            && effective.returns(node)
+            && cx.is_listed_in(effective)
+        {
+            self.queue_once(AdminRequest::Promote { node }, cx);
         }
     }
 
     /// Queues `request`, unless an equal request is pending.
-    fn ask_once(&mut self, request: AdminRequest, cx: &Context) {
+    fn queue_once(&mut self, request: AdminRequest, cx: &Context) {
         // A dropped request does no harm, because the requesting node repeats it.
-        if self.admin.has_room() && !self.admin.waits_for(&request) {
+        if self.admin.has_capacity() && !self.admin.waits_for(&request) {
             self.admin.queue(request, false, NO_CALLER, cx);
         }
     }

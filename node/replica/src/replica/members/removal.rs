@@ -26,14 +26,14 @@ pub(crate) struct RemovalDetector {
     /// Whether this node is a learner that lost its vote with its store.
     returns: bool,
     /// The time of the next promotion request.
-    ask_for_vote_at: Time,
+    promotion_at: Time,
     /// The evidence of a removal, and the time at which it was found.
     removed: Option<(Removal, Time)>,
     /// Whether `removed` has held for long enough to be reported.
     is_confirmed: bool,
     /// The time of the next query whether the other members know this node. Set while this node has no leader.
-    ask_at: Option<Time>,
-    look_at: Time,
+    query_at: Option<Time>,
+    deadline: Time,
 }
 
 impl RemovalDetector {
@@ -42,19 +42,19 @@ impl RemovalDetector {
     fn new(me: NodeId, at: Index, members: Membership, is_initial: bool) -> Self {
         let was_member = is_initial || members.contains(me);
         let returns = members.returns(me);
-        let (removed, ask_at) = (None, None);
-        let (ask_for_vote_at, look_at) = (Time::ZERO, Time::MAX);
+        let (removed, query_at) = (None, None);
+        let (promotion_at, deadline) = (Time::ZERO, Time::MAX);
         Self {
             me,
             members,
             at,
             was_member,
             returns,
-            ask_for_vote_at,
+            promotion_at,
             removed,
             is_confirmed: false,
-            ask_at,
-            look_at,
+            query_at,
+            deadline,
         }
     }
 
@@ -63,14 +63,14 @@ impl RemovalDetector {
         me: NodeId,
         initial: &Membership,
         snapshot: Option<&SnapshotMark>,
-        outline: &LogSummary,
+        summary: &LogSummary,
     ) -> Self {
-        let begins = snapshot.or(outline.snapshot.as_ref()).cloned().unwrap_or_default();
+        let begins = snapshot.or(summary.snapshot.as_ref()).cloned().unwrap_or_default();
         Self::new(me, begins.index, begins.membership, initial.contains(me))
     }
 
     pub(crate) const fn next_deadline(&self) -> Time {
-        self.look_at
+        self.deadline
     }
 
     /// Returns whether there is no evidence of a removal, no timer and no pending change. That stays true while this node has a leader.
@@ -78,7 +78,7 @@ impl RemovalDetector {
         self.removed.is_none()
             && !self.is_confirmed
             && !self.returns
-            && (self.ask_at, self.look_at) == (None, Time::MAX)
+            && (self.query_at, self.deadline) == (None, Time::MAX)
             && self.members.effective_from().is_none()
     }
 
@@ -92,13 +92,13 @@ impl RemovalDetector {
         let is_over = members.effective_from().is_some_and(|first| first <= at);
         let members = if is_over { members.without_outgoing() } else { members };
         let is_member = members.contains(self.me);
-        let mut has_lost_it = self.was_member && !is_member;
-        has_lost_it |= mutated("node/removed-before-it-was-added");
+        let mut is_removed = self.was_member && !is_member;
+        is_removed |= mutated("node/removed-before-it-was-added");
         let mut is_back = is_member;
         is_back &= !mutated("node/removed-for-ever");
         self.removed = match self.removed.take() {
             _ if is_back => None,
-            None if has_lost_it => Some((Removal { at, told_by: None }, now)),
+            None if is_removed => Some((Removal { at, told_by: None }, now)),
             removed => removed,
         };
         self.was_member |= is_member;
@@ -129,13 +129,13 @@ impl RemovalDetector {
     }
 
     /// Returns whether this node should request its promotion now. A returning learner does so once per `every`.
-    pub(crate) fn asks_for_vote(&mut self, now: Time, every: Duration) -> bool {
-        let is_due = self.returns && self.ask_for_vote_at <= now;
+    pub(crate) fn is_promotion_due(&mut self, now: Time, every: Duration) -> bool {
+        let is_due = self.returns && self.promotion_at <= now;
         if is_due {
-            self.ask_for_vote_at = now + every;
+            self.promotion_at = now + every;
         }
         if self.returns {
-            self.look_at = self.look_at.min(self.ask_for_vote_at);
+            self.deadline = self.deadline.min(self.promotion_at);
         }
         is_due
     }
@@ -152,42 +152,42 @@ impl RemovalDetector {
 impl RemovalDetector {
     /// Handles a report that node `by` does not know this node. The report is ignored while this node has a leader.
     pub(crate) fn reported_unknown(&mut self, by: NodeId, as_of: Index, cx: &Context) {
-        if cx.standing.leader.is_none() {
+        if cx.engine_status.leader.is_none() {
             self.reported_by(cx.now, by, as_of);
         }
     }
 
     /// Checks whether this node was removed. If so, returns the index of the removal, and requests should not wait for a leader.
     #[inline]
-    pub(crate) fn check(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
-        if cx.standing.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
-            (self.ask_at, self.look_at) = (None, Time::MAX);
+    pub(crate) fn check(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
+        if cx.engine_status.leader.is_some() && self.removed.is_none() && !self.is_confirmed {
+            (self.query_at, self.deadline) = (None, Time::MAX);
             return None; // the common case
         }
-        self.weigh(in_force, cx)
+        self.check_evidence(effective, cx)
     }
 
     /// The slow path of [`check`](Self::check), for a node that has no leader or has evidence of a removal.
     #[cold]
-    fn weigh(&mut self, in_force: &Membership, cx: &mut Context) -> Option<Index> {
-        let patience = cx.options.election_timeout_max;
-        let follows = cx.standing.leader.is_some();
-        let is_listed = in_force.contains(self.me);
-        self.look_at = Time::MAX;
+    fn check_evidence(&mut self, effective: &Membership, cx: &mut Context) -> Option<Index> {
+        let timeout = cx.config.election_timeout_max;
+        let follows = cx.engine_status.leader.is_some();
+        let is_listed = effective.contains(self.me);
+        self.deadline = Time::MAX;
         let holds = self.removed.as_ref().map(|(removal, since)| match removal.told_by {
             Some(_) => (!follows, cx.now),
-            None => (!is_listed, *since + patience),
+            None => (!is_listed, *since + timeout),
         });
         let before = self.is_confirmed;
         self.is_confirmed = holds.is_some_and(|(holds, from)| holds && from <= cx.now);
         match holds {
-            Some((true, from)) if from > cx.now => self.look_at = from,
+            Some((true, from)) if from > cx.now => self.deadline = from,
             Some((false, _)) if follows => self.removed = None, // a leader sends to this node, so it was added again
             _ => {}
         }
         if self.is_confirmed != before {
             let back = || "this node is a member of the cluster again".to_owned();
-            cx.note(self.removal().map_or_else(back, |removal| removal.to_string()));
+            cx.warn(self.removal().map_or_else(back, |removal| removal.to_string()));
         }
         self.ask_whether_known(follows, cx);
         // Requests fail before the removal is confirmed. If this node is being added again, its clients merely retry on another member.
@@ -197,20 +197,20 @@ impl RemovalDetector {
 
     /// Asks the other members whether they know this node, once it has had no leader for twice `election_timeout_max`.
     fn ask_whether_known(&mut self, follows: bool, cx: &mut Context) {
-        let patience = cx.options.election_timeout_max;
+        let timeout = cx.config.election_timeout_max;
         if follows || !self.members.contains(self.me) {
-            self.ask_at = None;
+            self.query_at = None;
             return;
         }
-        let mut next = self.ask_at.unwrap_or(cx.now + patience * 2);
+        let mut next = self.query_at.unwrap_or(cx.now + timeout * 2);
         if next <= cx.now {
-            next = cx.now + patience;
+            next = cx.now + timeout;
             for node in self.members.members().filter(|node| *node != self.me) {
                 cx.send(node, PeerMessage::StoreQuery);
             }
         }
-        self.ask_at = Some(next);
-        self.look_at = self.look_at.min(next);
+        self.query_at = Some(next);
+        self.deadline = self.deadline.min(next);
     }
 }
 
@@ -269,9 +269,9 @@ mod tests {
     fn who_is_to_have_its_vote_back_asks_for_it_now_and_then() {
         let every = Duration::from_nanos(10);
         let mut detector = third();
-        assert!(!detector.asks_for_vote(Time(1), every), "it has its vote");
+        assert!(!detector.is_promotion_due(Time(1), every), "it has its vote");
         detector.learn(Time(1), Index(20), voters(&[1, 2, 3]).with_return_of(NodeId(3)).expect("a voter"));
-        let asked = [1, 2, 10, 11, 12].map(|now| detector.asks_for_vote(Time(now), every));
+        let asked = [1, 2, 10, 11, 12].map(|now| detector.is_promotion_due(Time(now), every));
         assert_eq!(asked, [true, false, false, true, false]);
         assert_eq!(detector.next_deadline(), Time(11));
     }

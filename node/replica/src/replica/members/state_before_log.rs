@@ -51,8 +51,8 @@ impl StateBeforeLog {
     }
 
     /// Returns whether `member`, with its current store, is an initial member.
-    pub(crate) fn is_initial(&self, member: NodeId, in_force: &Membership) -> bool {
-        self.initial_members.contains(member) && self.initial_members.store(member) == in_force.store(member)
+    pub(crate) fn is_initial(&self, member: NodeId, effective: &Membership) -> bool {
+        self.initial_members.contains(member) && self.initial_members.store(member) == effective.store(member)
     }
 
     /// Fails unless this node may apply entry 1 to its state.
@@ -89,7 +89,7 @@ impl StateBeforeLog {
     /// Handles the checksum of another member's initial state, in a cluster without an ID. Warns if only this node has an initial state.
     pub(crate) fn checksum_received(&self, from: NodeId, other: GivenState, cx: &mut Context) {
         if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank()) {
-            cx.note(format!(
+            cx.warn(format!(
                 "this node was given a state at this start, and node {from} was not: the cluster did not begin with it, so what is read \
                  here may be wrong; start it without one, and restore a backup by bootstrapping a new cluster with it"
             ));

@@ -19,13 +19,13 @@ pub(crate) struct WatchedMembers<O> {
 #[derive(Debug)]
 struct Steady {
     leadership: (Role, Generation, Option<NodeId>),
-    in_force: Membership,
+    effective: Membership,
     /// A copy of the upgrade counter, which the driver reads in every round.
     upgrade_changes: u64,
 }
 
-const fn leadership(standing: &EngineStatus) -> (Role, Generation, Option<NodeId>) {
-    (standing.role, standing.generation, standing.leader)
+const fn leadership(engine_status: &EngineStatus) -> (Role, Generation, Option<NodeId>) {
+    (engine_status.role, engine_status.generation, engine_status.leader)
 }
 
 impl<O> WatchedMembers<O> {
@@ -48,15 +48,16 @@ impl<O> WatchedMembers<O> {
 
     /// Clears the steady flag if the engine's last step changed the leadership or the membership.
     #[inline]
-    pub(crate) fn follow(&mut self, standing: &EngineStatus, in_force: &Membership) {
-        self.steady.take_if(|it| it.leadership != leadership(standing) || !it.in_force.is_clone_of(in_force));
+    pub(crate) fn engine_stepped(&mut self, engine_status: &EngineStatus, effective: &Membership) {
+        self.steady
+            .take_if(|it| it.leadership != leadership(engine_status) || !it.effective.is_clone_of(effective));
     }
 
     /// Recomputes the steady flag.
-    pub(crate) fn review(&mut self, in_force: &Membership, cx: &Context) {
-        self.steady = self.members.have_no_work(in_force, cx).then(|| Steady {
-            leadership: leadership(&cx.standing),
-            in_force: in_force.clone(),
+    pub(crate) fn review(&mut self, effective: &Membership, cx: &Context) {
+        self.steady = self.members.have_no_work(effective, cx).then(|| Steady {
+            leadership: leadership(&cx.engine_status),
+            effective: effective.clone(),
             upgrade_changes: self.members.versions.changes(),
         });
     }
@@ -64,14 +65,14 @@ impl<O> WatchedMembers<O> {
 
 impl<O> Members<O> {
     /// Returns whether the members are steady. Of `cx`, the result depends only on the node's identity and on the leadership.
-    pub(crate) fn have_no_work(&self, in_force: &Membership, cx: &Context) -> bool {
-        cx.standing.leader.is_some()
-            && self.may_act(in_force, cx)
+    pub(crate) fn have_no_work(&self, effective: &Membership, cx: &Context) -> bool {
+        cx.engine_status.leader.is_some()
+            && self.may_act(effective, cx)
             && !self.admin.is_busy()
             && self.stores.refuses_none()
             && self.removal.is_steady()
-            && self.versions.is_steady(in_force, cx.identity.node)
-            && self.peers.is_steady(in_force, cx)
+            && self.versions.is_steady(effective, cx.identity.node)
+            && self.peers.is_steady(effective, cx)
     }
 }
 

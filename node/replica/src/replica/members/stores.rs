@@ -41,13 +41,13 @@ impl StoreGuard {
 
     /// Clears the substitute flag. Call it if all other initial members are new too, because then the damaged store held nothing of this
     /// group.
-    pub(crate) const fn begin_anew(&mut self) {
+    pub(crate) const fn clear_substitute(&mut self) {
         self.is_substitute = false;
     }
 
     /// Lists a store of another cluster as rejected, without a warning, if it sends as a member that has another store.
-    pub(super) fn refuse_quietly(&mut self, node: NodeId, found: StoreId, in_force: &Membership) {
-        if let Some(known) = in_force.store(node) {
+    pub(super) fn refuse_quietly(&mut self, node: NodeId, found: StoreId, effective: &Membership) {
+        if let Some(known) = effective.store(node) {
             self.refused.insert(node, StoreRefusal { node, known, found });
         }
     }
@@ -63,8 +63,8 @@ impl StoreGuard {
 
 impl<O: Clone> Members<O> {
     /// Returns the rejected stores. This node's own store may be among them.
-    pub(crate) fn refused_stores(&self, in_force: &Membership, cx: &Context) -> Vec<StoreRefusal> {
-        let own = self.stores.own.iter().filter(|_| !cx.is_listed_in(in_force));
+    pub(crate) fn refused_stores(&self, effective: &Membership, cx: &Context) -> Vec<StoreRefusal> {
+        let own = self.stores.own.iter().filter(|_| !cx.is_listed_in(effective));
         self.stores.refused.values().chain(own).copied().collect()
     }
 
@@ -73,13 +73,13 @@ impl<O: Clone> Members<O> {
         &mut self,
         from: NodeId,
         store: StoreId,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        let Some(known) = in_force.store(from) else { return true };
-        let mut is_its_disk = known == store || self.is_ahead(from, store, known);
-        is_its_disk |= mutated("node/any-disk-is-believed");
-        if is_its_disk {
+        let Some(known) = effective.store(from) else { return true };
+        let mut is_accepted = known == store || self.is_ahead(from, store, known);
+        is_accepted |= mutated("node/any-disk-is-believed");
+        if is_accepted {
             self.stores.refused.remove(&from);
             return true;
         }
@@ -87,7 +87,7 @@ impl<O: Clone> Members<O> {
         self.send_hello(from, &PeerMessage::StoreVerdict { asked: store, verdict }, cx);
         let refusal = StoreRefusal { node: from, known, found: store };
         if self.stores.refused.insert(from, refusal) != Some(refusal) {
-            cx.note(refusal.to_string());
+            cx.warn(refusal.to_string());
         }
         false
     }
@@ -99,20 +99,20 @@ impl<O: Clone> Members<O> {
         store: StoreId,
         verdict: StoreVerdict,
         relation: Relation,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
         // An empty node has no cluster yet, but must learn that its store is rejected.
-        let is_empty = in_force.members().next().is_none();
+        let is_empty = effective.members().next().is_none();
         match (verdict, relation) {
             (_, Relation::OtherCluster) => {}
             (StoreVerdict::KnownBy(known), _)
                 if !verdict.accepts(cx.identity.store) && (is_empty || relation == Relation::SameCluster) =>
             {
-                self.is_refused(from, store, known, in_force, cx);
+                self.own_store_refused(from, store, known, effective, cx);
             }
             (StoreVerdict::KnownSince { as_of }, Relation::SameCluster) => {
-                self.store_recorded_since(from, store, as_of, in_force, cx);
+                self.store_recorded_since(from, store, as_of, effective, cx);
             }
             (StoreVerdict::Unknown { as_of }, Relation::SameCluster) => {
                 self.removal.reported_unknown(from, as_of, cx);
@@ -123,9 +123,9 @@ impl<O: Clone> Members<O> {
 
     /// Returns whether `store` is recorded for `member` by an entry that this node has not reached, and `known` is the previous store.
     fn is_ahead(&self, member: NodeId, store: StoreId, known: StoreId) -> bool {
-        let says = self.stores.ahead.get(&member).filter(|(ahead, _)| *ahead == store);
+        let claimed = self.stores.ahead.get(&member).filter(|(ahead, _)| *ahead == store);
         let (upto, members) = self.removal.members_as_of();
-        says.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
+        claimed.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
     }
 
     /// Handles a member's report that the committed entry `as_of` records its store. The transport is given that store, so that a process
@@ -135,7 +135,7 @@ impl<O: Clone> Members<O> {
         member: NodeId,
         store: StoreId,
         as_of: Index,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
         let (upto, members) = self.removal.members_as_of();
@@ -146,18 +146,18 @@ impl<O: Clone> Members<O> {
             return;
         }
         self.stores.ahead.insert(member, (store, as_of));
-        if in_force.store(member).is_some_and(|known| self.is_ahead(member, store, known)) {
+        if effective.store(member).is_some_and(|known| self.is_ahead(member, store, known)) {
             cx.actions.push(Action::SetStore(member, Some(store)));
         }
     }
 
     /// Handles a report that node `by` has recorded the store `known` for this node. If `known` is zero, `by` does not know this node.
-    pub(crate) fn is_refused(
+    pub(crate) fn own_store_refused(
         &mut self,
         by: NodeId,
         asked: StoreId,
         known: StoreId,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
         let (as_of, members) = self.removal.members_as_of();
@@ -166,21 +166,22 @@ impl<O: Clone> Members<O> {
             return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
         // The entry that records this store may never be committed. Then the current leader has to be asked to record the store.
-        let returns = self.stores.is_substitute && cx.can.membership_change && known != StoreId::default();
-        if cx.is_listed_in(in_force) && !returns {
+        let returns =
+            self.stores.is_substitute && cx.capabilities.membership_change && known != StoreId::default();
+        if cx.is_listed_in(effective) && !returns {
             return;
         }
         let refusal = StoreRefusal { node: cx.identity.node, known, found: cx.identity.store };
-        let is_news = self.stores.own.replace(refusal) != Some(refusal);
+        let is_new = self.stores.own.replace(refusal) != Some(refusal);
         if returns {
-            if is_news {
-                cx.note(format!(
+            if is_new {
+                cx.warn(format!(
                     "node {by} has the damaged disk of this node recorded (store {known}); {QUARANTINED}"
                 ));
             }
             cx.send(by, PeerMessage::Readmit { lost: known });
-        } else if is_news {
-            cx.note(format!("node {by} reports: {refusal}"));
+        } else if is_new {
+            cx.warn(format!("node {by} reports: {refusal}"));
         }
     }
 }
@@ -188,8 +189,8 @@ impl<O: Clone> Members<O> {
 impl<O> Members<O> {
     /// Returns whether the engine may get ticks. While another store is recorded for this node, the node learns committed entries but does
     /// not campaign.
-    pub(crate) fn may_act(&self, in_force: &Membership, cx: &Context) -> bool {
-        let known = in_force.store(cx.identity.node);
+    pub(crate) fn may_act(&self, effective: &Membership, cx: &Context) -> bool {
+        let known = effective.store(cx.identity.node);
         let is_another = known.map_or(self.stores.own.is_some(), |known| known != cx.identity.store);
         self.bootstrap.is_none() && !is_another
     }
@@ -208,19 +209,20 @@ mod tests {
     #[test]
     fn only_the_recorded_disk_speaks_for_a_member_until_the_log_may_record_another() {
         let (mut cx, peer, [recorded, other]) = (context(2), NodeId(2), [7, 8].map(StoreId));
-        let in_force = Membership::of_voters([1, 2].map(NodeId)).unwrap().with_store(peer, recorded).unwrap();
-        let mut outline = LogSummary::default();
-        outline.replay(&Op::SnapshotMark(SnapshotMark {
-            membership: in_force.clone(),
+        let effective =
+            Membership::of_voters([1, 2].map(NodeId)).unwrap().with_store(peer, recorded).unwrap();
+        let mut summary = LogSummary::default();
+        summary.replay(&Op::SnapshotMark(SnapshotMark {
+            membership: effective.clone(),
             ..SnapshotMark::default()
         }));
         let mut members =
-            Members::<()>::recover(&cx.identity, &cx.options, &in_force, &outline, false, None, None);
-        assert!(members.admits(peer, recorded, &in_force, &mut cx));
-        assert!(!members.admits(peer, other, &in_force, &mut cx));
+            Members::<()>::recover(&cx.identity, &cx.config, &effective, &summary, false, None, None);
+        assert!(members.admits(peer, recorded, &effective, &mut cx));
+        assert!(!members.admits(peer, other, &effective, &mut cx));
         let refusal = StoreRefusal { node: peer, known: recorded, found: other };
-        assert_eq!(members.refused_stores(&in_force, &cx), [refusal]);
-        members.store_recorded_since(peer, other, Index(9), &in_force, &mut cx);
-        assert!(members.admits(peer, other, &in_force, &mut cx), "entry 9 may list it");
+        assert_eq!(members.refused_stores(&effective, &cx), [refusal]);
+        members.store_recorded_since(peer, other, Index(9), &effective, &mut cx);
+        assert!(members.admits(peer, other, &effective, &mut cx), "entry 9 may list it");
     }
 }

@@ -25,18 +25,18 @@ pub(crate) struct TransportPeers {
     /// Removed members, with the time at which the transport forgets them. Until then it delivers the last messages to them.
     leaving: BTreeMap<NodeId, Time>,
     /// Time for which the transport keeps a removed member.
-    patience: Duration,
+    timeout: Duration,
     pub(crate) discovery: AddressDiscovery,
     pub(crate) records: AddressRecords,
 }
 
 impl TransportPeers {
-    pub(crate) fn new(patience: Duration, outline: &LogSummary) -> Self {
+    pub(crate) fn new(timeout: Duration, summary: &LogSummary) -> Self {
         Self {
             known: Membership::default(),
-            logged: logged_members(outline),
+            logged: logged_members(summary),
             leaving: BTreeMap::new(),
-            patience,
+            timeout,
             discovery: AddressDiscovery::new(),
             records: AddressRecords::new(),
         }
@@ -48,12 +48,12 @@ impl TransportPeers {
     }
 
     /// Returns whether the transport knows the `effective` membership, and no address has to be requested or recorded.
-    pub(crate) fn is_steady(&self, in_force: &Membership, cx: &Context) -> bool {
-        let are_addresses_kept = || self.discovery.is_steady(in_force, cx) && self.records.is_steady(cx);
+    pub(crate) fn is_steady(&self, effective: &Membership, cx: &Context) -> bool {
+        let are_addresses_kept = || self.discovery.is_steady(effective, cx) && self.records.is_steady(cx);
         self.logged.is_none()
-            && self.known == *in_force
+            && self.known == *effective
             && self.next_deadline() == Time::MAX
-            && (!cx.can.membership_change || are_addresses_kept())
+            && (!cx.capabilities.membership_change || are_addresses_kept())
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
@@ -66,25 +66,25 @@ impl TransportPeers {
     pub(crate) fn update(
         &mut self,
         now: Time,
-        in_force: &Membership,
+        effective: &Membership,
         commit: Index,
         actions: &mut Vec<Action>,
     ) {
-        if self.logged.is_some() || !self.leaving.is_empty() || *in_force != self.known {
-            self.follow(now, in_force, commit, actions);
+        if self.logged.is_some() || !self.leaving.is_empty() || *effective != self.known {
+            self.apply_changes(now, effective, commit, actions);
         }
     }
 
     #[cold]
-    fn follow(&mut self, now: Time, members: &Membership, commit: Index, actions: &mut Vec<Action>) {
+    fn apply_changes(&mut self, now: Time, members: &Membership, commit: Index, actions: &mut Vec<Action>) {
         self.logged.take_if(|(index, _)| *index <= commit);
         let members = &match &self.logged {
             Some((_, logged)) => with_addresses(members, logged),
             None => Cow::Borrowed(members),
         };
         // An empty membership does not mean that any member has left.
-        let is_news = **members != self.known && members.members().next().is_some();
-        if is_news {
+        let is_new = **members != self.known && members.members().next().is_some();
+        if is_new {
             for node in members.members() {
                 self.leaving.remove(&node);
                 let address =
@@ -95,9 +95,9 @@ impl TransportPeers {
             let known_by = members.members().chain(gone()).map(|node| (node, members.store(node)));
             let changed = known_by.filter(|(node, store)| self.known.store(*node) != *store);
             actions.extend(changed.map(|(node, store)| Action::SetStore(node, store)));
-            self.leaving.extend(gone().map(|node| (node, now + self.patience)));
+            self.leaving.extend(gone().map(|node| (node, now + self.timeout)));
             self.known = members.clone().into_owned();
-            self.records.look_again(now);
+            self.records.reset(now);
         }
         self.leaving.retain(|node, at| {
             let stays = *at > now;
@@ -110,8 +110,8 @@ impl TransportPeers {
 }
 
 /// Returns the newest membership in the log, committed or not, with its index.
-fn logged_members(outline: &LogSummary) -> Option<(Index, Membership)> {
-    let newest = outline.memberships().last()?;
+fn logged_members(summary: &LogSummary) -> Option<(Index, Membership)> {
+    let newest = summary.memberships().last()?;
     Some((newest.index, Membership::decode(&newest.body).ok()?))
 }
 
@@ -179,23 +179,23 @@ mod tests {
         let known = three.clone().with_store(NodeId(2), StoreId(7)).unwrap();
         let two = voters(&[1, 3]);
         let anew = three.clone().with_store(NodeId(2), StoreId(8)).unwrap();
-        let told = [&three, &known, &known, &two, &three, &anew, &three]
+        let actions_taken = [&three, &known, &known, &two, &three, &anew, &three]
             .map(|members| update(&mut peers, Time(0), members, 0));
         let change = |store| vec![Action::SetStore(NodeId(2), store)];
         let (first, again) = (change(Some(StoreId(7))), change(Some(StoreId(8))));
-        assert_eq!(told, [vec![], first, vec![], change(None), vec![], again, change(None)]);
+        assert_eq!(actions_taken, [vec![], first, vec![], change(None), vec![], again, change(None)]);
     }
 
     /// The other members may have committed a different entry at that index.
     #[test]
     fn where_the_log_says_that_members_are_counts_until_it_is_known_what_was_chosen() {
         let at = |address| voters(&[1, 2]).with_address(NodeId(2), address).unwrap();
-        let mut outline = LogSummary::default();
+        let mut summary = LogSummary::default();
         let (proposal, time) = (ProposalId::default(), LogTime::ZERO);
         let moved = Entry::new(EntryKind::Membership, 0, proposal, time, at("b:1").encode());
-        outline.replay(&Op::Put(Entry { index: Index(7), ..moved }));
-        let mut peers = TransportPeers::new(Duration::from_secs(1), &outline);
-        let told = [0, 6, 7, 8].map(|commit| update(&mut peers, Time(0), &at("a:1"), commit));
-        assert_eq!(told, [vec![to("b:1")], vec![], vec![to("a:1")], vec![]]);
+        summary.replay(&Op::Put(Entry { index: Index(7), ..moved }));
+        let mut peers = TransportPeers::new(Duration::from_secs(1), &summary);
+        let actions_taken = [0, 6, 7, 8].map(|commit| update(&mut peers, Time(0), &at("a:1"), commit));
+        assert_eq!(actions_taken, [vec![to("b:1")], vec![], vec![to("a:1")], vec![]]);
     }
 }

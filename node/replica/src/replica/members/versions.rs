@@ -14,7 +14,7 @@ use consensus_api::{Membership, NodeId, PayloadSchema, Role, Time};
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
-use crate::replica::members::versions::command_schemas::Forms;
+use crate::replica::members::versions::command_schemas::CommandSchemas;
 
 /// The version of this node, the agreed version, and the versions that other members have reported.
 #[derive(Debug)]
@@ -23,28 +23,28 @@ pub(crate) struct Versions {
     agreed: ClusterVersion,
     reports: BTreeMap<NodeId, Report>,
     /// The time of the next round of queries.
-    ask_at: Time,
-    look_at: Time,
+    query_at: Time,
+    deadline: Time,
     /// The deadline of the agreement proposal in flight.
     agreeing_until: Time,
     /// The time since which this node has run a version above the agreed version.
-    wants_since: Option<Time>,
+    ahead_since: Option<Time>,
     /// The request timeout, once it has passed since `ahead_since`.
     waited: Option<Duration>,
     /// Whether there are no members to agree with, because the cluster is not bootstrapped or this node is not a member.
     has_no_peers: bool,
     /// Counts changes of [`upgrade`](Self::upgrade).
     changes: u64,
-    pub(crate) forms: Forms,
+    pub(crate) schemas: CommandSchemas,
 }
 
 /// The state of the version query to another member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Report {
     /// No response yet. Holds the time of the first query.
-    Awaited(Time),
+    Pending(Time),
     /// No response within the timeout. [`Upgrade`] lists the member as behind.
-    Silent,
+    TimedOut,
     /// The member reported this version at this time.
     Runs(ClusterVersion, Time),
 }
@@ -55,19 +55,19 @@ impl Versions {
             own: ClusterVersion::with_machine(0),
             agreed: ClusterVersion::default(),
             reports: BTreeMap::default(),
-            ask_at: Time::ZERO,
-            look_at: Time::MAX,
+            query_at: Time::ZERO,
+            deadline: Time::MAX,
             agreeing_until: Time::ZERO,
-            wants_since: None,
+            ahead_since: None,
             waited: None,
             has_no_peers: false,
             changes: 0,
-            forms: Forms::default(),
+            schemas: CommandSchemas::default(),
         }
     }
 
     /// Returns whether this node runs a version above the agreed version.
-    const fn wants_more(&self) -> bool {
+    const fn is_ahead(&self) -> bool {
         !self.agreed.covers(self.own)
     }
 
@@ -75,19 +75,19 @@ impl Versions {
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
         let is_behind = |member| match self.reports.get(&member) {
             Some(Report::Runs(version, _)) => self.agreed.covers(version.lowest(self.own)),
-            report => report == Some(&Report::Silent),
+            report => report == Some(&Report::TimedOut),
         };
-        self.wants_more() && !members.members().any(is_behind)
+        self.is_ahead() && !members.members().any(is_behind)
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        self.look_at.min(self.forms.next_deadline())
+        self.deadline.min(self.schemas.next_deadline())
     }
 
     /// Returns whether the schemas were exchanged and match, and no new version is to be agreed on.
     pub(crate) fn is_steady(&self, members: &Membership, me: NodeId) -> bool {
-        let has_greeted = self.forms.has_greeted || members.members().all(|member| member == me);
-        has_greeted && !self.wants_more() && !self.forms.are_mixed() && self.next_deadline() == Time::MAX
+        let is_digest_sent = self.schemas.is_digest_sent || members.members().all(|member| member == me);
+        is_digest_sent && !self.is_ahead() && !self.schemas.are_mixed() && self.next_deadline() == Time::MAX
     }
 
     /// Returns whether `node` has reported its version. If so, it can decode messages that release 0.1.0 cannot.
@@ -96,37 +96,37 @@ impl Versions {
     }
 
     /// Schedules a new exchange of versions and schemas, because a peer has connected.
-    pub(crate) const fn meet(&mut self, now: Time) {
-        self.ask_at = now;
-        self.forms.greet_again();
+    pub(crate) const fn peer_connected(&mut self, now: Time) {
+        self.query_at = now;
+        self.schemas.resend_digest();
     }
 
     /// Discards the version of an unreachable member, which may restart with another version.
-    pub(crate) fn lose(&mut self, now: Time, node: NodeId) {
-        self.forms.lose(node);
+    pub(crate) fn peer_unreachable(&mut self, now: Time, node: NodeId) {
+        self.schemas.peer_unreachable(node);
         if let Some(report @ Report::Runs(..)) = self.reports.get_mut(&node) {
-            *report = Report::Awaited(now);
+            *report = Report::Pending(now);
             self.changes += 1;
         }
     }
 
     /// Tracks the wait for an agreement. A request that needs the new version waits no longer than it would for a leader.
     fn wait(&mut self, now: Time, deadline: Duration) {
-        let over = *self.wants_since.get_or_insert(now) + deadline;
+        let over = *self.ahead_since.get_or_insert(now) + deadline;
         if self.waited.is_none() && now >= over {
             self.waited = Some(deadline);
             self.changes += 1;
         }
-        self.look_at = if self.waited.is_none() { over } else { Time::MAX };
+        self.deadline = if self.waited.is_none() { over } else { Time::MAX };
     }
 
     /// Records a query to `node`, and expires its report if that is too old.
-    fn ask(&mut self, now: Time, node: NodeId, patience: Duration) {
-        let report = self.reports.entry(node).or_insert(Report::Awaited(now));
+    fn record_query(&mut self, now: Time, node: NodeId, timeout: Duration) {
+        let report = self.reports.entry(node).or_insert(Report::Pending(now));
         let before = *report;
         *report = match before {
-            Report::Awaited(since) if since + patience <= now => Report::Silent,
-            Report::Runs(_, at) if at + patience * 2 <= now => Report::Awaited(at),
+            Report::Pending(since) if since + timeout <= now => Report::TimedOut,
+            Report::Runs(_, at) if at + timeout * 2 <= now => Report::Pending(at),
             as_before => as_before,
         };
         self.changes += u64::from(*report != before);
@@ -149,7 +149,7 @@ impl Versions {
         let agreed = self.agreed.highest(version);
         if agreed != self.agreed {
             self.agreed = agreed;
-            (self.wants_since, self.waited) = (None, None);
+            (self.ahead_since, self.waited) = (None, None);
             self.changes += 1;
         }
     }
@@ -158,13 +158,13 @@ impl Versions {
     pub(crate) fn upgrade(&self, me: NodeId, members: &Membership) -> Upgrade {
         let Self { own, agreed, reports, waited, .. } = self;
         let mut upgrade = Upgrade { agreed: *agreed, own: *own, waited: *waited, behind: Vec::new() };
-        if self.wants_more() {
+        if self.is_ahead() {
             let others = members.members().filter(|node| *node != me);
             upgrade.behind = others
                 .filter_map(|node| match reports.get(&node)? {
                     Report::Runs(version, _) => (!version.covers(*own)).then_some((node, Some(*version))),
-                    Report::Silent => Some((node, None)),
-                    Report::Awaited(_) => None,
+                    Report::TimedOut => Some((node, None)),
+                    Report::Pending(_) => None,
                 })
                 .collect();
         }
@@ -177,35 +177,35 @@ impl Versions {
     }
 
     /// Records a member's version and schema digest. With `asks`, responds with this node's version. Returns whether the version is new.
-    pub(crate) fn hear(
+    pub(crate) fn record_report(
         &mut self,
         from: NodeId,
         version: ClusterVersion,
-        form: u32,
+        schema: u32,
         asks: bool,
         cx: &mut Context,
     ) -> bool {
         // Another version of the state machine may have other commands, so its schema is not compared.
-        let is_alike = version.machine == self.own.machine;
-        if self.forms.hear(cx.now, from, if is_alike { form } else { 0 }) {
-            cx.send(from, PeerMessage::PayloadSchema(PayloadSchema::clone(self.forms.own())));
+        let is_same_version = version.machine == self.own.machine;
+        if self.schemas.record_digest(cx.now, from, if is_same_version { schema } else { 0 }) {
+            cx.send(from, PeerMessage::PayloadSchema(PayloadSchema::clone(self.schemas.own())));
         }
         if asks {
             self.send_version(from, false, cx);
         }
         let before = self.reports.insert(from, Report::Runs(version, cx.now));
-        let is_news = !matches!(before, Some(Report::Runs(before, _)) if before == version);
-        if is_news {
+        let is_new = !matches!(before, Some(Report::Runs(before, _)) if before == version);
+        if is_new {
             self.changes += 1;
             // The reports of the other members may be too old for an agreement.
-            self.ask_at = cx.now;
+            self.query_at = cx.now;
         }
-        is_news
+        is_new
     }
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
-        cx.send(to, PeerMessage::Version { version: self.own, asks, form: self.forms.own_digest() });
+        cx.send(to, PeerMessage::Version { version: self.own, asks, schema: self.schemas.own_digest() });
     }
 
     /// Requests the members' addresses from `node`. A node that has not reported its version may be unable to decode that request, so it is
@@ -221,19 +221,19 @@ impl Versions {
     }
 
     /// Sends the digest of this node's command schema to `member`, if the schema is known.
-    pub(crate) fn greet(&self, member: NodeId, cx: &mut Context) {
-        if self.forms.own_digest() != 0 {
+    pub(crate) fn send_schema_digest(&self, member: NodeId, cx: &mut Context) {
+        if self.schemas.own_digest() != 0 {
             self.send_version(member, true, cx);
         }
     }
 
     /// Sends the digest of this node's command schema to all members, unless that was done since the last new connection.
-    pub(crate) fn greet_all(&mut self, members: &Membership, cx: &mut Context) {
+    pub(crate) fn broadcast_schema_digest(&mut self, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
-        if !self.forms.has_greeted {
+        if !self.schemas.is_digest_sent {
             for member in members.members().filter(|member| *member != me) {
-                self.forms.has_greeted = true;
-                self.greet(member, cx);
+                self.schemas.is_digest_sent = true;
+                self.send_schema_digest(member, cx);
             }
         }
     }
@@ -246,8 +246,8 @@ impl Versions {
         is_bootstrapping: bool,
         cx: &mut Context,
     ) -> Option<ClusterVersion> {
-        if !self.wants_more() {
-            self.look_at = Time::MAX;
+        if !self.is_ahead() {
+            self.deadline = Time::MAX;
             return None; // the common case
         }
         self.seek_agreement(members, is_bootstrapping, cx)
@@ -260,24 +260,24 @@ impl Versions {
         is_bootstrapping: bool,
         cx: &mut Context,
     ) -> Option<ClusterVersion> {
-        let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
+        let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
         let has_no_peers = is_bootstrapping || !members.contains(me);
         if has_no_peers != self.has_no_peers {
-            (self.has_no_peers, self.wants_since, self.waited) = (has_no_peers, None, None);
+            (self.has_no_peers, self.ahead_since, self.waited) = (has_no_peers, None, None);
             self.changes += 1;
         }
-        self.wait(cx.now, cx.options.request_deadline);
+        self.wait(cx.now, cx.config.request_deadline);
         if has_no_peers {
             return None;
         }
-        let is_due = self.ask_at <= cx.now;
+        let is_due = self.query_at <= cx.now;
         if is_due {
-            let is_awaited = self.reports.values().any(|report| matches!(report, Report::Awaited(_)));
-            self.ask_at = cx.now + if is_awaited { cx.options.heartbeat } else { patience };
+            let is_awaited = self.reports.values().any(|report| matches!(report, Report::Pending(_)));
+            self.query_at = cx.now + if is_awaited { cx.config.heartbeat } else { timeout };
         }
-        self.look_at = self.ask_at.min(self.look_at);
+        self.deadline = self.query_at.min(self.deadline);
         for node in members.members().filter(|node| is_due && *node != me) {
-            self.ask(cx.now, node, patience);
+            self.record_query(cx.now, node, timeout);
             self.send_version(node, true, cx);
         }
         self.next_agreement(members, cx)
@@ -285,7 +285,7 @@ impl Versions {
 
     fn next_agreement(&mut self, members: &Membership, cx: &Context) -> Option<ClusterVersion> {
         let me = cx.identity.node;
-        let proposes = match cx.standing.role {
+        let proposes = match cx.engine_status.role {
             Role::Leader => true,
             Role::Peer => members.voters().first() == Some(&me),
             _ => false,
@@ -293,11 +293,11 @@ impl Versions {
         if !proposes || self.agreeing_until > cx.now {
             return None;
         }
-        let lowest = self.lowest(members, me, cx.now - cx.options.election_timeout_max)?;
+        let lowest = self.lowest(members, me, cx.now - cx.config.election_timeout_max)?;
         if self.agreed.covers(lowest) {
             return None;
         }
-        self.agreeing_until = cx.now + cx.options.request_deadline;
+        self.agreeing_until = cx.now + cx.config.request_deadline;
         Some(self.agreed.highest(lowest))
     }
 }

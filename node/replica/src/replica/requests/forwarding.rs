@@ -7,7 +7,7 @@ use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, P
 use crate::cluster_version::ClusterVersion;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
-use crate::replica::backoff::Pause;
+use crate::replica::backoff::Backoff;
 use crate::replica::context::Context;
 use crate::replica::per_incarnation::PerIncarnation;
 
@@ -17,44 +17,44 @@ pub(crate) struct Forwarding {
     /// The highest sequence number that each incarnation of each peer has forwarded. It prevents accepting a duplicated frame.
     newest: PerIncarnation<u64>,
     /// Backoff after the leader rejected a proposal.
-    pub(crate) pause: Pause,
+    pub(crate) backoff: Backoff,
     /// The leader that the transport reports as unreachable, until a message from it arrives.
-    lost: Option<NodeId>,
+    unreachable_leader: Option<NodeId>,
     /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that if its own clock is behind.
-    untimed: Option<Generation>,
+    omits_time_in: Option<Generation>,
 }
 
 impl Forwarding {
     /// Marks `node` as reachable. Some transports report only lost connections, so any message from the node counts.
-    pub(crate) fn hears(&mut self, node: NodeId) {
-        self.lost.take_if(|lost| *lost == node);
+    pub(crate) fn set_reachable(&mut self, node: NodeId) {
+        self.unreachable_leader.take_if(|unreachable_leader| *unreachable_leader == node);
     }
 
     /// Marks `node` as unreachable. If it is the leader, proposals stay queued.
-    pub(crate) fn lose(&mut self, node: NodeId, cx: &Context) {
-        if cx.standing.leader == Some(node) {
-            self.lost = Some(node);
+    pub(crate) fn set_unreachable(&mut self, node: NodeId, cx: &Context) {
+        if cx.engine_status.leader == Some(node) {
+            self.unreachable_leader = Some(node);
         }
     }
 
     /// Returns the leader, if it is known and reachable.
     pub(crate) fn leader(&self, cx: &Context) -> Option<NodeId> {
-        cx.standing.leader.filter(|leader| self.lost != Some(*leader))
+        cx.engine_status.leader.filter(|leader| self.unreachable_leader != Some(*leader))
     }
 
     /// Starts the backoff after a rejection. This node may learn the new leader meanwhile.
-    pub(crate) fn pause(&mut self, cx: &Context) {
-        self.pause = Pause::until(cx.now + cx.options.heartbeat / 10);
+    pub(crate) fn start_backoff(&mut self, cx: &Context) {
+        self.backoff = Backoff::until(cx.now + cx.config.heartbeat / 10);
     }
 
     /// Omits the time from forwarded entries until the leader changes, because the leader rejected an entry for its time.
     pub(crate) fn omit_time(&mut self, cx: &Context) {
-        self.untimed = Some(cx.standing.generation);
+        self.omits_time_in = Some(cx.engine_status.generation);
     }
 
     /// Returns the time for new entries, given the current `log_time`. Only the leader needs to know log time, so it gets `None` until
     /// then.
-    pub(crate) fn time_of_entries(
+    pub(crate) fn time_for_new_entries(
         &self,
         leader: NodeId,
         log_time: Option<LogTime>,
@@ -63,7 +63,7 @@ impl Forwarding {
         if leader == cx.identity.node {
             return log_time;
         }
-        let may_be_given = self.untimed != Some(cx.standing.generation);
+        let may_be_given = self.omits_time_in != Some(cx.engine_status.generation);
         Some(log_time.filter(|_| may_be_given).unwrap_or_default())
     }
 
@@ -88,8 +88,8 @@ pub(crate) fn refuse(proposal: ProposalId, reason: ForwardRefusal, cx: &mut Cont
 }
 
 /// Returns whether `entry` has a kind that peers may propose, and a well-formed body.
-pub(crate) fn is_sound(entry: &Entry) -> bool {
-    let sound = |command: Bytes| match entry.kind {
+pub(crate) fn is_valid_proposal(entry: &Entry) -> bool {
+    let is_valid = |command: Bytes| match entry.kind {
         EntryKind::Sessions => SessionOp::decode(&mut command.clone()).is_ok(),
         _ => true,
     };
@@ -99,5 +99,5 @@ pub(crate) fn is_sound(entry: &Entry) -> bool {
     if entry.kind == EntryKind::Sessions && ClusterVersion::agreed_in(entry).is_some() {
         return entry.count == 1;
     }
-    entry.kind.has_commands() && entry.commands().all(|command| command.is_ok_and(sound))
+    entry.kind.has_commands() && entry.commands().all(|command| command.is_ok_and(is_valid))
 }

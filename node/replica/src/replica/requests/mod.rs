@@ -51,10 +51,10 @@ impl Limit {
 }
 
 impl<P, R> Requests<P, R> {
-    pub(crate) fn new(identity: &Identity, options: &NodeConfig) -> Self {
-        let (timing, deadline) = (options.timing(), options.request_deadline);
+    pub(crate) fn new(identity: &Identity, config: &NodeConfig) -> Self {
+        let (timing, deadline) = (config.timing(), config.request_deadline);
         Self {
-            proposals: Proposals::new(identity.clone(), deadline, options.entry_bytes_max),
+            proposals: Proposals::new(identity.clone(), deadline, config.entry_bytes_max),
             reads: Reads::new(deadline, timing.election_timeout_max, timing.election_timeout_min / 2),
             forwarding: Forwarding::default(),
             aborted: Limit::default(),
@@ -79,7 +79,7 @@ impl<P, R> Requests<P, R> {
 
     /// Records that all entries before `next` are dispatched. Retries or fails the settled proposals that were not among them.
     #[inline]
-    pub(crate) fn given_before(&mut self, next: Index) {
+    pub(crate) fn dispatched_before(&mut self, next: Index) {
         if !self.are_limits_taken() {
             self.take_valid_limits(next);
         }
@@ -136,7 +136,7 @@ impl<P, R> Requests<P, R> {
     /// Schedules the retry of a rejected proposal after a backoff.
     pub(crate) fn retry_later(&mut self, sequence: u64, cx: &Context) {
         self.proposals.not_taken(sequence);
-        self.forwarding.pause(cx);
+        self.forwarding.start_backoff(cx);
     }
 
     /// Fails all reads, and all commands that are not in flight, with `error`.
@@ -158,15 +158,15 @@ mod tests {
     #[test]
     fn an_aborted_proposal_is_retried_once_all_committed_entries_were_looked_through() {
         let (cx, [earlier, later]) = (context(2), [1, 2].map(|term| Generation::new(term, NodeId(2))));
-        let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.options);
+        let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.config);
         requests.proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");
         requests.proposals.next_entry(LogTime::ZERO, earlier).unwrap();
         let mut effects = Effects::<()>::new();
         effects.abort_below(later);
         requests.take_limits(&effects, Index(5));
-        requests.given_before(Index(5));
+        requests.dispatched_before(Index(5));
         assert!(!requests.proposals.may_propose(), "entry 5 may be the proposal");
-        requests.given_before(Index(6));
+        requests.dispatched_before(Index(6));
         assert!(requests.proposals.may_propose());
     }
 }

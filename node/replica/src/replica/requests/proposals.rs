@@ -23,15 +23,15 @@ pub(crate) struct Proposals<P> {
     sequence: u64,
     queue: Queue<P>,
     /// The deadline and the body of each queued internal proposal. A newer proposal replaces an older proposal of the same kind.
-    unawaited: BTreeMap<Unawaited, (Time, Bytes)>,
+    internal: BTreeMap<InternalProposal, (Time, Bytes)>,
     /// The order number of the last batch. Batches must take effect in this order.
     order: u64,
     /// The order number of the newest batch that took effect.
     newest_taken: u64,
     /// Batches that certainly did not take effect, by order number. They are retried before any queued command.
-    retries: WaitingList<u64, Waiting<P>>,
+    retries: WaitingList<u64, PendingBatch<P>>,
     /// Batches in flight, by the sequence number of their entry.
-    waiting: WaitingList<u64, Waiting<P>>,
+    in_flight: WaitingList<u64, PendingBatch<P>>,
     /// A lower bound on the generations of the batches in flight. It is recomputed only when needed, because there may be thousands.
     oldest: Generation,
     /// A lower bound on all deadlines.
@@ -42,7 +42,7 @@ pub(crate) struct Proposals<P> {
 
 /// The kind of a proposal that no client waits for, in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Unawaited {
+pub(crate) enum InternalProposal {
     /// An agreement on a cluster version.
     Agreement,
     /// A time tick, which advances log time.
@@ -53,12 +53,12 @@ pub(crate) enum Unawaited {
 
 /// A batch of commands that is in flight or waits for a retry.
 #[derive(Debug)]
-struct Waiting<P> {
+struct PendingBatch<P> {
     /// The position of the batch among this node's batches.
     order: u64,
     /// The generation (term or ballot) whose leader the batch was sent to.
     generation: Generation,
-    what: ProposalBatch<P>,
+    batch: ProposalBatch<P>,
 }
 
 /// Reason for an unknown outcome: the request timed out.
@@ -81,24 +81,24 @@ impl<P> Proposals<P> {
             order: 0,
             newest_taken: 0,
             queue: Queue::new(),
-            unawaited: BTreeMap::new(),
+            internal: BTreeMap::new(),
             retries: WaitingList::new(),
-            waiting: WaitingList::new(),
+            in_flight: WaitingList::new(),
             oldest: Generation::ZERO,
             next_expiry: Time::MAX,
             failed: Vec::new(),
         }
     }
 
-    pub(crate) fn push(&mut self, now: Time, wanted: QueuedCommand, ticket: P) {
+    pub(crate) fn push(&mut self, now: Time, command: QueuedCommand, ticket: P) {
         let deadline = now + self.deadline;
         self.next_expiry = self.next_expiry.min(deadline);
-        self.queue.push(wanted, ticket, deadline);
+        self.queue.push(command, ticket, deadline);
     }
 
     /// Queues an internal proposal, which no client waits for.
-    pub(crate) fn push_unawaited(&mut self, now: Time, kind: Unawaited, body: Bytes) {
-        self.unawaited.insert(kind, (now + self.deadline, body));
+    pub(crate) fn push_internal(&mut self, now: Time, kind: InternalProposal, body: Bytes) {
+        self.internal.insert(kind, (now + self.deadline, body));
     }
 
     /// Frees the unused capacity of the queue.
@@ -108,12 +108,12 @@ impl<P> Proposals<P> {
 
     /// Returns whether there is nothing to propose.
     pub(crate) fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.retries.is_empty() && self.unawaited.is_empty()
+        self.queue.is_empty() && self.retries.is_empty() && self.internal.is_empty()
     }
 
     /// Returns whether no command is queued and no entry is in flight.
     pub(crate) fn is_empty(&self) -> bool {
-        self.queue.is_empty() && self.retries.is_empty() && self.waiting.is_empty()
+        self.queue.is_empty() && self.retries.is_empty() && self.in_flight.is_empty()
     }
 
     /// Returns whether something can be proposed now. A retry waits while a later batch is in flight, because it could be ordered after
@@ -124,7 +124,7 @@ impl<P> Proposals<P> {
             return !self.is_idle();
         }
         // The batch that was proposed last has the highest order number.
-        self.waiting
+        self.in_flight
             .last()
             .zip(self.retries.values().next())
             .is_none_or(|(last, first)| last.order < first.order)
@@ -132,7 +132,7 @@ impl<P> Proposals<P> {
 
     /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known, a later proposal could overtake it.
     pub(crate) fn waits_for_earlier(&mut self, generation: Generation) -> bool {
-        let generations = || self.waiting.values().map(|waiting| waiting.generation);
+        let generations = || self.in_flight.values().map(|pending| pending.generation);
         debug_assert!(generations().all(|it| it >= self.oldest), "the oldest leadership is known");
         if self.oldest < generation {
             self.oldest = generations().min().unwrap_or(generation);
@@ -142,15 +142,15 @@ impl<P> Proposals<P> {
 
     /// Returns the next entry to propose, if any, and marks it as in flight.
     pub(crate) fn next_entry(&mut self, wall: LogTime, generation: Generation) -> Option<Entry> {
-        let mut waiting = loop {
+        let mut pending = loop {
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
-                Some(waiting) if waiting.order < self.newest_taken => self.overtaken(waiting),
-                Some(waiting) => break waiting,
+                Some(pending) if pending.order < self.newest_taken => self.overtaken(pending),
+                Some(pending) => break pending,
                 None => break self.next_batch()?,
             }
         };
-        waiting.generation = generation;
+        pending.generation = generation;
         self.oldest = self.oldest.min(generation);
         self.sequence += 1;
         let proposal = ProposalId {
@@ -158,23 +158,23 @@ impl<P> Proposals<P> {
             incarnation: self.identity.incarnation,
             sequence: self.sequence,
         };
-        let entry = waiting.what.propose(proposal, wall);
-        self.next_expiry = self.next_expiry.min(waiting.what.deadline);
-        self.waiting.insert(self.sequence, waiting);
+        let entry = pending.batch.propose(proposal, wall);
+        self.next_expiry = self.next_expiry.min(pending.batch.deadline);
+        self.in_flight.insert(self.sequence, pending);
         Some(entry)
     }
 
-    fn next_batch(&mut self) -> Option<Waiting<P>> {
-        let what = self.queue.next(self.entry_bytes_max).or_else(|| self.next_unawaited())?;
+    fn next_batch(&mut self) -> Option<PendingBatch<P>> {
+        let batch = self.queue.next(self.entry_bytes_max).or_else(|| self.next_internal())?;
         self.order += 1;
-        Some(Waiting { order: self.order, generation: Generation::ZERO, what })
+        Some(PendingBatch { order: self.order, generation: Generation::ZERO, batch })
     }
 
-    fn next_unawaited(&mut self) -> Option<ProposalBatch<P>> {
-        let (what, (deadline, body)) = self.unawaited.pop_first()?;
-        let (kind, count) = match what {
-            Unawaited::Agreement | Unawaited::TimeTick => (EntryKind::Sessions, 1),
-            Unawaited::Digest => (EntryKind::Digest, 0),
+    fn next_internal(&mut self) -> Option<ProposalBatch<P>> {
+        let (batch, (deadline, body)) = self.internal.pop_first()?;
+        let (kind, count) = match batch {
+            InternalProposal::Agreement | InternalProposal::TimeTick => (EntryKind::Sessions, 1),
+            InternalProposal::Digest => (EntryKind::Digest, 0),
         };
         Some(ProposalBatch::new(kind, count, body, Vec::new(), deadline))
     }
@@ -186,78 +186,78 @@ impl<P> Proposals<P> {
 
     /// Removes the batch of an entry that is about to be applied. Returns the tickets of its commands.
     pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
-        let ours = self.are_ours(proposal).then(|| self.waiting.remove(proposal.sequence)).flatten();
-        let Some(waiting) = ours else { return Tickets::new(0, Vec::new()) };
-        self.newest_taken = self.newest_taken.max(waiting.order);
-        waiting.what.into_tickets()
+        let ours = self.are_ours(proposal).then(|| self.in_flight.remove(proposal.sequence)).flatten();
+        let Some(pending) = ours else { return Tickets::new(0, Vec::new()) };
+        self.newest_taken = self.newest_taken.max(pending.order);
+        pending.batch.into_tickets()
     }
 
     /// Records that the leader of `generation` accepted the entry.
     pub(crate) fn accepted(&mut self, sequence: u64, generation: Generation) {
-        if let Some(waiting) = self.waiting.get_mut(sequence) {
-            waiting.generation = generation;
+        if let Some(pending) = self.in_flight.get_mut(sequence) {
+            pending.generation = generation;
             self.oldest = self.oldest.min(generation);
         }
     }
 
     /// Schedules the retry of an entry that was not accepted, and never will be.
     pub(crate) fn not_taken(&mut self, sequence: u64) {
-        if let Some(waiting) = self.waiting.remove(sequence) {
-            self.retry(waiting);
+        if let Some(pending) = self.in_flight.remove(sequence) {
+            self.retry(pending);
         }
     }
 
     /// Schedules the retry of all batches from generations below `generation`, which can no longer take effect.
     pub(crate) fn retry_below(&mut self, generation: Generation) {
-        for (_, waiting) in self.waiting.take_where(|waiting| waiting.generation < generation) {
-            self.retry(waiting);
+        for (_, pending) in self.in_flight.take_where(|pending| pending.generation < generation) {
+            self.retry(pending);
         }
     }
 
     /// Fails all batches from generations below `generation` with an unknown outcome.
     pub(crate) fn end_below(&mut self, generation: Generation) {
-        self.end_unknown(|waiting| waiting.generation < generation, LEADER_LOST);
+        self.end_unknown(|pending| pending.generation < generation, LEADER_LOST);
     }
 
-    fn end_unknown(&mut self, ends: impl Fn(&Waiting<P>) -> bool, reason: &'static str) {
-        for (_, waiting) in self.waiting.take_where(ends) {
+    fn end_unknown(&mut self, ends: impl Fn(&PendingBatch<P>) -> bool, reason: &'static str) {
+        for (_, pending) in self.in_flight.take_where(ends) {
             let mut is_retried = false; // the batch may have taken effect
             is_retried |= mutated("node/unknown-proposed-again") && reason != NODE_STOPPED;
             if is_retried {
-                self.retries.insert(waiting.order, waiting);
+                self.retries.insert(pending.order, pending);
                 continue;
             }
             let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason });
-            self.failed.extend(waiting.what.tickets.into_iter().map(unknown));
+            self.failed.extend(pending.batch.tickets.into_iter().map(unknown));
         }
     }
 
     /// Schedules the retry of a batch that did not take effect. If a later batch took effect, a retry would reorder them, so the batch
     /// fails.
-    fn retry(&mut self, waiting: Waiting<P>) {
-        if waiting.order > self.newest_taken {
-            self.retries.insert(waiting.order, waiting);
+    fn retry(&mut self, pending: PendingBatch<P>) {
+        if pending.order > self.newest_taken {
+            self.retries.insert(pending.order, pending);
         } else {
-            self.overtaken(waiting);
+            self.overtaken(pending);
         }
     }
 
-    fn overtaken(&mut self, waiting: Waiting<P>) {
+    fn overtaken(&mut self, pending: PendingBatch<P>) {
         let error = Error::NoLeader { waited: self.deadline, removed: None };
-        self.failed.extend(waiting.what.tickets.into_iter().map(|ticket| (ticket, error.clone())));
+        self.failed.extend(pending.batch.tickets.into_iter().map(|ticket| (ticket, error.clone())));
     }
 
     /// Fails all batches from generations up to `generation` with an unknown outcome, because a snapshot may contain them.
     pub(crate) fn end_covered_by_snapshot(&mut self, generation: Generation) {
-        let swallowed = self.waiting.values().filter(|waiting| waiting.generation <= generation);
-        self.newest_taken = swallowed.map(|waiting| waiting.order).fold(self.newest_taken, u64::max);
-        self.end_unknown(|waiting| waiting.generation <= generation, IN_SNAPSHOT);
+        let covered = self.in_flight.values().filter(|pending| pending.generation <= generation);
+        self.newest_taken = covered.map(|pending| pending.order).fold(self.newest_taken, u64::max);
+        self.end_unknown(|pending| pending.generation <= generation, IN_SNAPSHOT);
     }
 
     /// Fails the entry that has this sequence number with `error`.
     pub(crate) fn end(&mut self, sequence: u64, error: &Error) {
-        if let Some(waiting) = self.waiting.remove(sequence) {
-            self.failed.extend(waiting.what.tickets.into_iter().map(|ticket| (ticket, error.clone())));
+        if let Some(pending) = self.in_flight.remove(sequence) {
+            self.failed.extend(pending.batch.tickets.into_iter().map(|ticket| (ticket, error.clone())));
         }
     }
 
@@ -276,13 +276,14 @@ impl<P> Proposals<P> {
     /// Fails all commands whose deadline has passed. Commands in flight have an unknown outcome.
     #[cold]
     pub(crate) fn expire(&mut self, now: Time) {
-        for waiting in self.waiting.values_mut() {
+        for pending in self.in_flight.values_mut() {
             let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason: TIMED_OUT });
-            self.failed.extend(waiting.what.take_late(now).map(unknown));
+            self.failed.extend(pending.batch.take_late(now).map(unknown));
         }
-        self.end_unknown(|waiting| waiting.what.deadline <= now, TIMED_OUT);
+        self.end_unknown(|pending| pending.batch.deadline <= now, TIMED_OUT);
         self.expire_unproposed(now);
-        let batches = self.waiting.values().chain(self.retries.values()).map(|waiting| waiting.what.deadline);
+        let batches =
+            self.in_flight.values().chain(self.retries.values()).map(|pending| pending.batch.deadline);
         let deadlines = batches.chain(self.queue.deadline());
         self.next_expiry = deadlines.min().unwrap_or(Time::MAX);
     }
@@ -292,24 +293,24 @@ impl<P> Proposals<P> {
     pub(crate) fn expire_unproposed(&mut self, now: Time) {
         let no_leader = Error::NoLeader { waited: self.deadline, removed: None };
         let mut end = |ticket| self.failed.push((ticket, no_leader.clone()));
-        self.retries.values_mut().for_each(|waiting| waiting.what.take_late(now).for_each(&mut end));
-        let late = self.retries.take_where(|waiting| waiting.what.deadline <= now);
-        late.into_iter().for_each(|(_, waiting)| waiting.what.tickets.into_iter().for_each(&mut end));
+        self.retries.values_mut().for_each(|pending| pending.batch.take_late(now).for_each(&mut end));
+        let late = self.retries.take_where(|pending| pending.batch.deadline <= now);
+        late.into_iter().for_each(|(_, pending)| pending.batch.tickets.into_iter().for_each(&mut end));
         self.queue.take_late(now).for_each(end);
     }
 
     /// Fails all commands that are not in flight with `error`. None of them took effect.
     pub(crate) fn fail_queued(&mut self, error: &Error) {
-        let retries = self.retries.take_all().flat_map(|waiting| waiting.what.tickets);
+        let retries = self.retries.take_all().flat_map(|pending| pending.batch.tickets);
         self.failed.extend(retries.chain(self.queue.take_all()).map(|ticket| (ticket, error.clone())));
-        self.unawaited.clear();
+        self.internal.clear();
     }
 
     /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {
         let mut refused = self.queue.take_where(&is_refused);
-        self.retries.values_mut().for_each(|waiting| refused.extend(waiting.what.take_where(&is_refused)));
-        self.retries.take_where(|waiting| waiting.what.is_empty());
+        self.retries.values_mut().for_each(|pending| refused.extend(pending.batch.take_where(&is_refused)));
+        self.retries.take_where(|pending| pending.batch.is_empty());
         self.failed.extend(refused.into_iter().map(|ticket| (ticket, error.clone())));
     }
 

@@ -12,10 +12,10 @@ use consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError
 use crate::replica::outputs::Tickets;
 
 /// Commands of an entry that arrived within this interval share a deadline.
-const MOMENT: Duration = Duration::from_millis(1);
+const DEADLINE_GRANULARITY: Duration = Duration::from_millis(1);
 
 /// Returns the client commands in an entry of `kind`, without their `SessionOp` prefixes.
-pub(crate) fn of_users(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
+pub(crate) fn client_commands(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
     commands.filter(move |_| kind.has_commands()).filter_map(move |command| {
         let mut command = command.ok()?;
         if kind == EntryKind::Sessions {
@@ -45,7 +45,7 @@ pub(crate) enum QueuedCommand {
 /// A queued command with its ticket and its deadline.
 #[derive(Debug)]
 struct Queued<P> {
-    wanted: QueuedCommand,
+    request: QueuedCommand,
     ticket: P,
     deadline: Time,
 }
@@ -61,16 +61,16 @@ pub(crate) struct ProposalBatch<P> {
     /// The earliest deadline among the tickets.
     pub(crate) deadline: Time,
     /// The positions at which a later deadline begins, with that deadline. Empty unless the commands arrived at different times.
-    younger: VecDeque<(Cut, Time)>,
+    later_deadlines: VecDeque<(Position, Time)>,
     /// The commands before this position have timed out.
-    late: Cut,
+    late: Position,
     /// Number of commands that had timed out, and so were omitted, when the batch was last proposed.
-    left_out: u32,
+    omitted: u32,
 }
 
 /// A position between 2 commands of a batch, given as the tickets, commands and bytes before it.
 #[derive(Clone, Copy, Default, Debug)]
-struct Cut {
+struct Position {
     tickets: usize,
     count: u32,
     bytes: usize,
@@ -78,13 +78,13 @@ struct Cut {
 
 impl<P> ProposalBatch<P> {
     pub(crate) fn new(kind: EntryKind, count: u32, body: Bytes, tickets: Vec<P>, deadline: Time) -> Self {
-        let (younger, late) = (VecDeque::new(), Cut::default());
-        Self { kind, count, body, tickets, deadline, younger, late, left_out: 0 }
+        let (later_deadlines, late) = (VecDeque::new(), Position::default());
+        Self { kind, count, body, tickets, deadline, later_deadlines, late, omitted: 0 }
     }
 
     /// Returns an entry with the commands that have not timed out.
     pub(crate) fn propose(&mut self, proposal: ProposalId, wall: LogTime) -> Entry {
-        self.left_out = self.late.count;
+        self.omitted = self.late.count;
         let body = self.body.slice(self.late.bytes..);
         Entry::new(self.kind, self.count - self.late.count, proposal, wall, body)
     }
@@ -93,34 +93,34 @@ impl<P> ProposalBatch<P> {
     pub(crate) fn take_late(&mut self, now: Time) -> impl Iterator<Item = P> + '_ {
         let before = self.late.tickets;
         while self.deadline <= now
-            && let Some(younger) = self.younger.pop_front()
+            && let Some(later_deadlines) = self.later_deadlines.pop_front()
         {
-            (self.late, self.deadline) = younger;
+            (self.late, self.deadline) = later_deadlines;
         }
         self.tickets.drain(..self.late.tickets - before)
     }
 
     /// Removes the commands that `selects` matches, and returns their tickets. If any command matches in an entry with session requests or
     /// atomic batches, all commands are removed.
-    pub(crate) fn take_where(&mut self, leaves: impl Fn(&[u8]) -> bool) -> Vec<P> {
-        if !self.commands().any(|command| leaves(&command)) {
+    pub(crate) fn take_where(&mut self, selects: impl Fn(&[u8]) -> bool) -> Vec<P> {
+        if !self.commands().any(|command| selects(&command)) {
             return Vec::new();
         }
         let rest = Self::new(self.kind, 0, Bytes::new(), Vec::new(), self.deadline);
-        let Self { kind, count, body, tickets, younger, late, .. } = std::mem::replace(self, rest);
+        let Self { kind, count, body, tickets, later_deadlines, late, .. } = std::mem::replace(self, rest);
         let count = count - late.count;
         if kind != EntryKind::Commands || count as usize != tickets.len() {
             return tickets;
         }
         let commands = Commands::new(count, body.slice(late.bytes..)).filter_map(Result::ok);
-        let (mut body, mut taken, mut younger) =
-            (BytesMut::new(), Vec::new(), younger.into_iter().peekable());
+        let (mut body, mut taken, mut later_deadlines) =
+            (BytesMut::new(), Vec::new(), later_deadlines.into_iter().peekable());
         for (at, (ticket, command)) in (late.tickets..).zip(tickets.into_iter().zip(commands)) {
-            let cut = Cut { tickets: self.tickets.len(), count: self.count, bytes: body.len() };
-            while let Some((_, deadline)) = younger.next_if(|(cut, _)| cut.tickets == at) {
-                self.younger.push_back((cut, deadline));
+            let position = Position { tickets: self.tickets.len(), count: self.count, bytes: body.len() };
+            while let Some((_, deadline)) = later_deadlines.next_if(|(position, _)| position.tickets == at) {
+                self.later_deadlines.push_back((position, deadline));
             }
-            if leaves(&command) || Commands::push(&mut body, &command).is_err() {
+            if selects(&command) || Commands::push(&mut body, &command).is_err() {
                 taken.push(ticket);
             } else {
                 self.count += 1;
@@ -137,12 +137,12 @@ impl<P> ProposalBatch<P> {
     }
 
     pub(crate) fn commands(&self) -> impl Iterator<Item = Bytes> + use<P> {
-        of_users(self.kind, Commands::new(self.count, self.body.clone()))
+        client_commands(self.kind, Commands::new(self.count, self.body.clone()))
     }
 
     /// Returns the tickets for the entry's commands, which are about to be applied.
     pub(crate) fn into_tickets(self) -> Tickets<P> {
-        Tickets::new(self.late.count - self.left_out, self.tickets)
+        Tickets::new(self.late.count - self.omitted, self.tickets)
     }
 }
 
@@ -173,7 +173,8 @@ impl QueuedCommand {
             Self::Command(command) => is_meant(command),
             Self::InSession(op, command) => matches!(**op, SessionOp::Command { .. }) && is_meant(command),
             Self::Batch(count, body) => {
-                of_users(EntryKind::Commands, Commands::new(*count, body.clone())).any(|it| is_meant(&it))
+                client_commands(EntryKind::Commands, Commands::new(*count, body.clone()))
+                    .any(|it| is_meant(&it))
             }
         }
     }
@@ -195,8 +196,8 @@ impl<P> Queue<P> {
         Self { queued: VecDeque::new() }
     }
 
-    pub(crate) fn push(&mut self, wanted: QueuedCommand, ticket: P, deadline: Time) {
-        let queued = Queued { wanted, ticket, deadline };
+    pub(crate) fn push(&mut self, request: QueuedCommand, ticket: P, deadline: Time) {
+        let queued = Queued { request, ticket, deadline };
         if mutated("node/last-in-first-out") {
             self.queued.push_front(queued);
         } else {
@@ -214,38 +215,38 @@ impl<P> Queue<P> {
             return Some(alone);
         }
         let first = self.queued.front()?;
-        let (deadline, kind) = (first.deadline, first.wanted.kind());
+        let (deadline, kind) = (first.deadline, first.request.kind());
         let (commands, bytes) = self.fitting(kind, bytes_max);
         let of_sessions = if kind == EntryKind::Sessions { commands * SessionOp::BYTES_MAX } else { 0 };
         let mut body = BytesMut::with_capacity(bytes + of_sessions);
         let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
-        let (mut latest, mut younger) = (deadline, VecDeque::new());
-        while let Some(next) = self.queued.front().filter(|next| next.wanted.kind() == kind) {
-            let is_full = body.len() + next.wanted.bytes() > bytes_max;
+        let (mut latest, mut later_deadlines) = (deadline, VecDeque::new());
+        while let Some(next) = self.queued.front().filter(|next| next.request.kind() == kind) {
+            let is_full = body.len() + next.request.bytes() > bytes_max;
             if is_full && !tickets.is_empty() {
                 break;
             }
-            let cut = Cut { tickets: tickets.len(), count, bytes: body.len() };
+            let position = Position { tickets: tickets.len(), count, bytes: body.len() };
             // The handle has checked the size of every command, so an error only ends the batch.
-            if next.wanted.put(&mut body).is_err() {
+            if next.request.put(&mut body).is_err() {
                 break;
             }
-            if next.deadline > latest + MOMENT {
+            if next.deadline > latest + DEADLINE_GRANULARITY {
                 latest = next.deadline;
-                younger.push_back((cut, latest));
+                later_deadlines.push_back((position, latest));
             }
-            count += next.wanted.count();
+            count += next.request.count();
             tickets.extend(self.queued.pop_front().map(|queued| queued.ticket));
         }
         let body = body.freeze();
-        Some(ProposalBatch { younger, ..ProposalBatch::new(kind, count, body, tickets, deadline) })
+        Some(ProposalBatch { later_deadlines, ..ProposalBatch::new(kind, count, body, tickets, deadline) })
     }
 
     /// Returns the number and the bytes of the queued commands that fit into an entry of `kind`. The bytes exclude session operations.
     fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
         let (mut commands, mut bytes) = (0, 0);
-        for next in self.queued.iter().take_while(|next| next.wanted.kind() == kind) {
-            let with_next = bytes + next.wanted.bytes();
+        for next in self.queued.iter().take_while(|next| next.request.kind() == kind) {
+            let with_next = bytes + next.request.bytes();
             if with_next > bytes_max && commands > 0 {
                 break;
             }
@@ -256,12 +257,12 @@ impl<P> Queue<P> {
 
     /// Turns an atomic batch into the body of an entry without copying it, if nothing else is queued.
     fn lone_batch(&mut self) -> Option<ProposalBatch<P>> {
-        let (count, body) = match &self.queued.front()?.wanted {
+        let (count, body) = match &self.queued.front()?.request {
             QueuedCommand::Batch(count, body) if self.queued.len() == 1 => (*count, body.clone()),
             _ => return None,
         };
-        let Queued { wanted, ticket, deadline } = self.queued.pop_front()?;
-        Some(ProposalBatch::new(wanted.kind(), count, body, vec![ticket], deadline))
+        let Queued { request, ticket, deadline } = self.queued.pop_front()?;
+        Some(ProposalBatch::new(request.kind(), count, body, vec![ticket], deadline))
     }
 
     /// Removes the commands whose deadline has passed. All commands have the same timeout, so the queue is sorted by deadline.
@@ -282,12 +283,12 @@ impl<P> Queue<P> {
     }
 
     /// Removes the commands that `selects` matches, and returns their tickets. The other commands keep their order.
-    pub(crate) fn take_where(&mut self, leaves: impl Fn(&[u8]) -> bool) -> Vec<P> {
+    pub(crate) fn take_where(&mut self, selects: impl Fn(&[u8]) -> bool) -> Vec<P> {
         let mut taken = Vec::new();
         for _ in 0..self.queued.len() {
             match self.queued.pop_front() {
-                Some(queued) if queued.wanted.has(&leaves) => taken.push(queued.ticket),
-                Some(Queued { wanted, ticket, deadline }) => self.push(wanted, ticket, deadline),
+                Some(queued) if queued.request.has(&selects) => taken.push(queued.ticket),
+                Some(Queued { request, ticket, deadline }) => self.push(request, ticket, deadline),
                 None => break,
             }
         }
@@ -313,10 +314,10 @@ mod tests {
         QueuedCommand::Batch(count, body.freeze())
     }
 
-    fn batches(bytes_max: usize, wanted: Vec<QueuedCommand>) -> Vec<(u32, usize, Vec<usize>)> {
+    fn batches(bytes_max: usize, request: Vec<QueuedCommand>) -> Vec<(u32, usize, Vec<usize>)> {
         let mut queue = Queue::new();
-        for (ticket, wanted) in wanted.into_iter().enumerate() {
-            queue.push(wanted, ticket, Time::ZERO);
+        for (ticket, request) in request.into_iter().enumerate() {
+            queue.push(request, ticket, Time::ZERO);
         }
         let batches = std::iter::from_fn(|| queue.next(bytes_max));
         let batches = batches.map(|it| (it.count, it.body.len(), it.tickets)).collect();

@@ -10,7 +10,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{Error, Generation, Incarnation, Index, NodeId, ReadId, Time};
 
 use crate::read_level::ReadLevel;
-use crate::replica::backoff::Pause;
+use crate::replica::backoff::Backoff;
 use crate::replica::requests::freshness::Freshness;
 use crate::replica::requests::waiting_list::WaitingList;
 
@@ -30,9 +30,9 @@ pub(crate) struct Reads<R> {
     freshness: Freshness,
     rounds: WaitingList<ReadId, Round<R>>,
     /// Reads whose read index is known, by that index.
-    answered: BTreeMap<Index, Vec<QueuedRead<R>>>,
+    by_read_index: BTreeMap<Index, Vec<QueuedRead<R>>>,
     /// Backoff after a rejection. The leader may not be known yet.
-    pause: Pause,
+    backoff: Backoff,
     next_expiry: Time,
     /// Reads that have failed without running.
     pub(crate) failed: Vec<(R, Error)>,
@@ -52,11 +52,11 @@ enum Round<R> {
     /// A round of this node, sent to the leader of `generation`. A round without reads only refreshes `Freshness`.
     Local { reads: Vec<QueuedRead<R>>, lease: bool, generation: Generation, asked: Time, retry_at: Time },
     /// A round that another node has requested.
-    Remote(Asker),
+    Remote(Requester),
 }
 
 /// The origin of a remote round: the node, its incarnation, and its own ID for the round.
-pub(crate) type Asker = (NodeId, Incarnation, ReadId);
+pub(crate) type Requester = (NodeId, Incarnation, ReadId);
 
 impl<R> Reads<R> {
     pub(crate) fn new(deadline: Duration, stale_deadline: Duration, retry_after: Duration) -> Self {
@@ -70,8 +70,8 @@ impl<R> Reads<R> {
             refresh: false,
             freshness: Freshness::default(),
             rounds: WaitingList::new(),
-            answered: BTreeMap::new(),
-            pause: Pause::default(),
+            by_read_index: BTreeMap::new(),
+            backoff: Backoff::default(),
             next_expiry: Time::MAX,
             failed: Vec::new(),
         }
@@ -86,7 +86,7 @@ impl<R> Reads<R> {
                     age = age.filter(|age| *age <= max_lag);
                 }
                 if let Some(age) = age {
-                    self.refresh |= age > max_lag / 2 && !self.is_asking();
+                    self.refresh |= age > max_lag / 2 && !self.is_refreshing();
                     return ready.push(ticket);
                 }
                 self.deadline.min(self.stale_deadline)
@@ -98,12 +98,12 @@ impl<R> Reads<R> {
         match level {
             ReadLevel::Linearizable | ReadLevel::Stale { .. } => self.queue.push(queued),
             ReadLevel::Lease => self.leased.push(queued),
-            ReadLevel::AtLeast(index) => self.answered.entry(index).or_default().push(queued),
+            ReadLevel::AtLeast(index) => self.by_read_index.entry(index).or_default().push(queued),
         }
     }
 
     /// Returns whether a round is in flight that will refresh `freshness`.
-    fn is_asking(&self) -> bool {
+    fn is_refreshing(&self) -> bool {
         self.rounds.values().any(|round| matches!(round, Round::Local { lease: false, .. }))
     }
 
@@ -111,7 +111,7 @@ impl<R> Reads<R> {
     pub(crate) fn is_empty(&self) -> bool {
         let local = |round: &Round<R>| matches!(round, Round::Local { reads, .. } if !reads.is_empty());
         let queued = !self.queue.is_empty() || !self.leased.is_empty();
-        !queued && self.answered.is_empty() && !self.rounds.values().any(local)
+        !queued && self.by_read_index.is_empty() && !self.rounds.values().any(local)
     }
 
     /// Returns whether no round is in flight or needed, for this node or for another node.
@@ -123,7 +123,7 @@ impl<R> Reads<R> {
     /// effect.
     #[inline]
     pub(crate) fn have_no_work(&self) -> bool {
-        let are_none = self.queue.is_empty() && self.leased.is_empty() && self.answered.is_empty();
+        let are_none = self.queue.is_empty() && self.leased.is_empty() && self.by_read_index.is_empty();
         are_none
             && self.rounds.is_empty()
             && !self.refresh
@@ -134,7 +134,7 @@ impl<R> Reads<R> {
     /// Begins a round with the queued reads, if there are any and the backoff has passed. Returns its ID, and whether it is a lease read.
     pub(crate) fn begin(&mut self, now: Time, generation: Generation) -> Option<(ReadId, bool)> {
         let lease = self.queue.is_empty() && !self.refresh;
-        if !self.pause.is_over(now) || (lease && self.leased.is_empty()) {
+        if !self.backoff.is_over(now) || (lease && self.leased.is_empty()) {
             return None;
         }
         let reads = if lease { &mut self.leased } else { &mut self.queue };
@@ -158,9 +158,9 @@ impl<R> Reads<R> {
 
     /// Handles the engine's result for a round. `index` is `None` for a rejection. For a remote round, returns the requester, which needs a
     /// response.
-    pub(crate) fn ended(&mut self, now: Time, id: ReadId, index: Option<Index>) -> Option<Asker> {
+    pub(crate) fn ended(&mut self, now: Time, id: ReadId, index: Option<Index>) -> Option<Requester> {
         match self.rounds.remove(id)? {
-            Round::Remote(asker) => Some(asker),
+            Round::Remote(requester) => Some(requester),
             local @ Round::Local { .. } => {
                 self.end_local(now, local, index);
                 None
@@ -169,7 +169,7 @@ impl<R> Reads<R> {
     }
 
     /// Handles the leader's response to a round of this node. `index` is `None` for a rejection.
-    pub(crate) fn answered(&mut self, now: Time, id: ReadId, index: Option<Index>) {
+    pub(crate) fn response_received(&mut self, now: Time, id: ReadId, index: Option<Index>) {
         if self.rounds.get_mut(id).is_some_and(|round| matches!(round, Round::Local { .. }))
             && let Some(local) = self.rounds.remove(id)
         {
@@ -181,14 +181,14 @@ impl<R> Reads<R> {
     fn end_local(&mut self, now: Time, round: Round<R>, index: Option<Index>) {
         let Round::Local { reads, lease, asked, .. } = round else { return };
         let Some(index) = index else {
-            self.pause = Pause::until(now + self.retry_after / 16);
+            self.backoff = Backoff::until(now + self.retry_after / 16);
             return self.queue_again(lease, reads);
         };
         if !lease {
             self.freshness.learned(index, asked);
         }
         if !reads.is_empty() {
-            self.answered.entry(index).or_default().extend(reads);
+            self.by_read_index.entry(index).or_default().extend(reads);
         }
     }
 
@@ -199,14 +199,14 @@ impl<R> Reads<R> {
     /// Moves the reads whose read index is at most `applied` to `ready`.
     pub(crate) fn ready(&mut self, applied: Index, ready: &mut Vec<R>) {
         self.freshness.applied(applied);
-        while let Some(first) = self.answered.first_entry().filter(|first| *first.key() <= applied) {
+        while let Some(first) = self.by_read_index.first_entry().filter(|first| *first.key() <= applied) {
             ready.extend(first.remove().into_iter().map(|read| read.ticket));
         }
     }
 
     /// Queues the reads of a round again if the generation has changed or the round has timed out.
-    pub(crate) fn reconsider(&mut self, now: Time, generation: Generation) {
-        self.pause.pass(now);
+    pub(crate) fn retry_stale_rounds(&mut self, now: Time, generation: Generation) {
+        self.backoff.clear_if_over(now);
         if self.rounds.is_empty() {
             return;
         }
@@ -228,8 +228,8 @@ impl<R> Reads<R> {
             Round::Remote(_) => None,
         });
         let queued = !self.queue.is_empty() || !self.leased.is_empty();
-        let paused = queued.then(|| self.pause.ends_at());
-        retry.chain(paused).min().unwrap_or(Time::MAX).min(self.next_expiry)
+        let backoff_end = queued.then(|| self.backoff.ends_at());
+        retry.chain(backoff_end).min().unwrap_or(Time::MAX).min(self.next_expiry)
     }
 
     /// Fails the reads whose deadline has passed.
@@ -248,13 +248,13 @@ impl<R> Reads<R> {
         };
         sift(&mut self.queue);
         sift(&mut self.leased);
-        self.answered.values_mut().for_each(&mut sift);
+        self.by_read_index.values_mut().for_each(&mut sift);
         for round in self.rounds.values_mut() {
             if let Round::Local { reads, .. } = round {
                 sift(reads);
             }
         }
-        self.answered.retain(|_, reads| !reads.is_empty());
+        self.by_read_index.retain(|_, reads| !reads.is_empty());
         self.rounds.take_where(|round| matches!(round, Round::Local { reads, .. } if reads.is_empty()));
         self.next_expiry = next;
     }
@@ -265,9 +265,9 @@ impl<R> Reads<R> {
             Round::Local { reads, .. } => reads,
             Round::Remote(_) => Vec::new(),
         });
-        let answered = std::mem::take(&mut self.answered).into_values().flatten();
+        let by_read_index = std::mem::take(&mut self.by_read_index).into_values().flatten();
         let queued = self.queue.drain(..).chain(self.leased.drain(..));
-        let reads = queued.chain(answered).chain(rounds);
+        let reads = queued.chain(by_read_index).chain(rounds);
         self.failed.extend(reads.map(|read| (read.ticket, error.clone())));
     }
 }
@@ -315,9 +315,9 @@ mod tests {
     #[test]
     fn a_round_is_asked_again_once_another_node_leads() {
         let (mut reads, lost) = begun(&["a"]);
-        reads.reconsider(Time::ZERO, FIRST);
+        reads.retry_stale_rounds(Time::ZERO, FIRST);
         assert_eq!(reads.begin(Time::ZERO, FIRST), None, "an answer may come");
-        reads.reconsider(Time::ZERO, SECOND);
+        reads.retry_stale_rounds(Time::ZERO, SECOND);
         assert!(reads.begin(Time::ZERO, SECOND).is_some_and(|(round, _)| round != lost));
         reads.expire(Time::ZERO + Duration::from_secs(5));
         let waited = Duration::from_secs(5);

@@ -17,27 +17,27 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
         Self { first: None, others: BTreeMap::new() }
     }
 
-    pub(crate) fn insert(&mut self, name: K, value: V) {
-        debug_assert!(self.get_mut(name).is_none(), "a name is given once");
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        debug_assert!(self.get_mut(key).is_none(), "a name is given once");
         if self.is_empty() {
-            self.first = Some((name, value));
+            self.first = Some((key, value));
         } else {
-            self.others.extend(self.first.take_if(|(first, _)| *first > name));
-            self.others.insert(name, value);
+            self.others.extend(self.first.take_if(|(first, _)| *first > key));
+            self.others.insert(key, value);
         }
     }
 
-    pub(crate) fn get_mut(&mut self, name: K) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut V> {
         match &mut self.first {
-            Some((first, value)) if *first == name => Some(value),
-            _ => self.others.get_mut(&name),
+            Some((first, value)) if *first == key => Some(value),
+            _ => self.others.get_mut(&key),
         }
     }
 
-    pub(crate) fn remove(&mut self, name: K) -> Option<V> {
-        match self.first.take_if(|(first, _)| *first == name) {
+    pub(crate) fn remove(&mut self, key: K) -> Option<V> {
+        match self.first.take_if(|(first, _)| *first == key) {
             Some((_, value)) => Some(value),
-            None => self.others.remove(&name),
+            None => self.others.remove(&key),
         }
     }
 
@@ -62,14 +62,11 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
     }
 
     /// Removes and returns the items that `selects` matches, in key order.
-    pub(crate) fn take_where(&mut self, leaves: impl Fn(&V) -> bool) -> Vec<(K, V)> {
-        let first = self.first.take_if(|(_, value)| leaves(value));
-        let names: Vec<K> =
-            self.others.iter().filter(|(_, value)| leaves(value)).map(|(name, _)| *name).collect();
-        first
-            .into_iter()
-            .chain(names.into_iter().filter_map(|name| self.others.remove_entry(&name)))
-            .collect()
+    pub(crate) fn take_where(&mut self, selects: impl Fn(&V) -> bool) -> Vec<(K, V)> {
+        let first = self.first.take_if(|(_, value)| selects(value));
+        let keys: Vec<K> =
+            self.others.iter().filter(|(_, value)| selects(value)).map(|(key, _)| *key).collect();
+        first.into_iter().chain(keys.into_iter().filter_map(|key| self.others.remove_entry(&key))).collect()
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = V> + use<K, V> {
@@ -87,17 +84,17 @@ mod tests {
     fn it_keeps_the_order_of_names_however_they_come_and_go() {
         let (mut list, mut model, mut prng) = (WaitingList::new(), BTreeMap::new(), Prng(1));
         for _ in 0..10_000 {
-            let name = prng.roll() % 6;
+            let key = prng.roll() % 6;
             match prng.roll() % 5 {
-                0 => assert_eq!(list.remove(name), model.remove(&name)),
+                0 => assert_eq!(list.remove(key), model.remove(&key)),
                 1 => assert_eq!(list.pop_first(), model.pop_first().map(|(_, value)| value)),
                 2 => {
-                    let staying = model.split_off(&name);
+                    let staying = model.split_off(&key);
                     let left = std::mem::replace(&mut model, staying);
-                    assert!(list.take_where(|value| *value < name).into_iter().eq(left));
+                    assert!(list.take_where(|value| *value < key).into_iter().eq(left));
                 }
-                _ if model.insert(name, name).is_none() => list.insert(name, name),
-                _ => assert_eq!(list.get_mut(name), model.get_mut(&name)),
+                _ if model.insert(key, key).is_none() => list.insert(key, key),
+                _ => assert_eq!(list.get_mut(key), model.get_mut(&key)),
             }
             assert!(list.values().eq(model.values()) && list.values_mut().eq(model.values_mut()));
             assert_eq!((list.last(), list.is_empty()), (model.values().next_back(), model.is_empty()));

@@ -10,13 +10,13 @@ use std::time::Duration;
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, NodeId, Time};
 
-use crate::replica::apply::retention::NOWHERE;
+use crate::replica::apply::retention::NO_INDEX;
 
 /// The transfers that this leader has delegated.
 #[derive(Debug)]
 pub(crate) struct Delegations {
     /// Timeout for a progress report.
-    patience: Duration,
+    timeout: Duration,
     /// The delegated transfers, by receiver.
     delegated: BTreeMap<NodeId, Delegated>,
 }
@@ -32,8 +32,8 @@ struct Delegated {
 }
 
 impl Delegations {
-    pub(crate) const fn new(patience: Duration) -> Self {
-        Self { patience, delegated: BTreeMap::new() }
+    pub(crate) const fn new(timeout: Duration) -> Self {
+        Self { timeout, delegated: BTreeMap::new() }
     }
 
     pub(crate) fn are_none(&self) -> bool {
@@ -45,7 +45,7 @@ impl Delegations {
     }
 
     /// Returns whether a transfer to the member `to` is delegated.
-    pub(crate) fn is_asked(&self, to: NodeId) -> bool {
+    pub(crate) fn is_delegated(&self, to: NodeId) -> bool {
         self.delegated.contains_key(&to)
     }
 
@@ -54,14 +54,14 @@ impl Delegations {
         self.delegated.clear();
     }
 
-    pub(crate) fn ask(&mut self, now: Time, to: NodeId, by: NodeId, least: Index) {
+    pub(crate) fn insert(&mut self, now: Time, to: NodeId, by: NodeId, least: Index) {
         let until = self.waits_until(now);
         self.delegated.insert(to, Delegated { by, least, until });
     }
 
     /// Returns the lowest index that a receiver may need after a delegated snapshot.
     pub(crate) fn needed(&self) -> Index {
-        self.delegated.values().map(|delegated| delegated.least.next()).min().unwrap_or(NOWHERE)
+        self.delegated.values().map(|delegated| delegated.least.next()).min().unwrap_or(NO_INDEX)
     }
 
     /// Returns the deadline for a follower's next progress report.
@@ -69,7 +69,7 @@ impl Delegations {
         if mutated("node/relay-waited-for-without-end") {
             return Time::MAX;
         }
-        now + self.patience
+        now + self.timeout
     }
 
     /// Returns the number of transfers that are delegated to the follower `of`.
@@ -78,7 +78,7 @@ impl Delegations {
     }
 
     /// Extends the deadline after a progress report from `by`.
-    pub(crate) fn is_alive(&mut self, now: Time, to: NodeId, by: NodeId) {
+    pub(crate) fn record_progress(&mut self, now: Time, to: NodeId, by: NodeId) {
         let until = self.waits_until(now);
         if let Some(delegated) = self.delegated.get_mut(&to).filter(|delegated| delegated.by == by) {
             delegated.until = until;
@@ -100,7 +100,7 @@ impl Delegations {
     }
 
     /// Returns the receivers of the transfers that are delegated to `by`.
-    pub(crate) fn asked_of(&self, by: NodeId) -> Vec<NodeId> {
+    pub(crate) fn receivers_of(&self, by: NodeId) -> Vec<NodeId> {
         self.delegated.iter().filter(|(_, delegated)| delegated.by == by).map(|(to, _)| *to).collect()
     }
 }
@@ -109,27 +109,27 @@ impl Delegations {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const TIMEOUT: Duration = Duration::from_secs(2);
     const PEER: NodeId = NodeId(3);
-    const DEPUTY: NodeId = NodeId(2);
+    const FOLLOWER: NodeId = NodeId(2);
 
     fn delegated() -> Delegations {
-        let mut delegations = Delegations::new(PATIENCE);
-        delegations.ask(Time::ZERO, PEER, DEPUTY, Index(7));
+        let mut delegations = Delegations::new(TIMEOUT);
+        delegations.insert(Time::ZERO, PEER, FOLLOWER, Index(7));
         delegations
     }
 
     #[test]
     fn a_follower_is_waited_for_as_long_as_it_gives_signs_of_life() {
-        let (mut delegations, later) = (delegated(), Time::ZERO + PATIENCE / 2);
-        delegations.is_alive(later, PEER, DEPUTY);
-        assert_eq!(delegations.take_overdue(Time::ZERO + PATIENCE), None, "it has reported since");
-        assert_eq!(delegations.next_deadline(), later + PATIENCE);
-        assert_eq!(delegations.take_overdue(later + PATIENCE), Some(PEER), "now the leader sends");
-        assert_eq!((delegations.next_deadline(), delegations.load(DEPUTY)), (Time::MAX, 0));
+        let (mut delegations, later) = (delegated(), Time::ZERO + TIMEOUT / 2);
+        delegations.record_progress(later, PEER, FOLLOWER);
+        assert_eq!(delegations.take_overdue(Time::ZERO + TIMEOUT), None, "it has reported since");
+        assert_eq!(delegations.next_deadline(), later + TIMEOUT);
+        assert_eq!(delegations.take_overdue(later + TIMEOUT), Some(PEER), "now the leader sends");
+        assert_eq!((delegations.next_deadline(), delegations.load(FOLLOWER)), (Time::MAX, 0));
         assert_eq!(
             (delegated().needed(), delegations.needed()),
-            (Index(8), NOWHERE),
+            (Index(8), NO_INDEX),
             "what it may need is kept until then"
         );
     }
@@ -138,13 +138,13 @@ mod tests {
     fn only_the_follower_that_was_asked_ends_its_part() {
         let mut delegations = delegated();
         assert!(!delegations.end(PEER, NodeId(4)), "another was delegated since");
-        delegations.is_alive(Time::ZERO + PATIENCE / 2, PEER, NodeId(4));
+        delegations.record_progress(Time::ZERO + TIMEOUT / 2, PEER, NodeId(4));
         assert_eq!(
             delegations.next_deadline(),
-            Time::ZERO + PATIENCE,
+            Time::ZERO + TIMEOUT,
             "nor does another's report count for it"
         );
-        assert!(delegations.end(PEER, DEPUTY));
-        assert!(!delegations.end(PEER, DEPUTY), "once");
+        assert!(delegations.end(PEER, FOLLOWER));
+        assert!(!delegations.end(PEER, FOLLOWER), "once");
     }
 }

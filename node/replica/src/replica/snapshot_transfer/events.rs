@@ -13,7 +13,7 @@ use crate::replica::outputs::Chunk;
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source` says so.
     pub(crate) fn provide_snapshot(&mut self, to: NodeId) {
-        if self.transfers.delegations.is_asked(to) {
+        if self.transfers.delegations.is_delegated(to) {
             return;
         }
         // A transfer in flight from this node continues, even if a former leader delegated it.
@@ -26,7 +26,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the follower to delegate a transfer to. It must have all entries that the leader has compacted. Followers with fewer
     /// delegated transfers are preferred, and then followers with a higher match index.
     fn best_follower(&self, to: NodeId) -> Option<NodeId> {
-        if self.cx.options.snapshot_source == SnapshotSource::Leader || !self.cx.leads() {
+        if self.cx.config.snapshot_source == SnapshotSource::Leader || !self.cx.leads() {
             return None;
         }
         let members = self.engine.membership();
@@ -60,7 +60,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             Err(cause) => {
-                self.note(format!("node {to} needs a snapshot, which cannot be read: {cause}"));
+                self.cx.warn(format!("node {to} needs a snapshot, which cannot be read: {cause}"));
                 self.end_transfer(to, None);
             }
         }
@@ -80,7 +80,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     pub(crate) fn chunk_taken(&mut self, from: NodeId, index: Index, offset: u64) {
-        if self.transfers.taken(from, index, offset, &mut self.cx) {
+        if self.transfers.acknowledged(from, index, offset, &mut self.cx) {
             self.end_transfer(from, Some(index));
         }
     }
@@ -92,8 +92,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if only_leaders_send && !self.cx.leads() {
             self.transfers.sending.clear();
         }
-        while let Some(silent) = self.transfers.retry(&mut self.cx) {
-            self.end_transfer(silent, None);
+        while let Some(failed) = self.transfers.retry(&mut self.cx) {
+            self.end_transfer(failed, None);
         }
         self.transfers.check_delegations(&mut self.cx);
     }

@@ -68,7 +68,7 @@ impl SnapshotTransfers {
             // This node already has the entries. The acknowledgement ends the transfer.
             cx.send(from, PeerMessage::ChunkTaken { index, offset: total });
         } else if chunk.bytes.is_empty() || chunk.offset >= total {
-            cx.note(format!("node {from} sent an invalid piece of a snapshot; it was dropped"));
+            cx.warn(format!("node {from} sent an invalid piece of a snapshot; it was dropped"));
         } else if let Some(write) = &mut self.origin_write {
             write.waiting = Some(ChunkWrite { from, store, chunk });
         } else {
@@ -94,7 +94,7 @@ impl SnapshotTransfers {
     pub(crate) fn delegate(&mut self, to: NodeId, by: NodeId, least: Index, cx: &mut Context) {
         let node = cx.identity.node.0;
         tracing::debug!(node, to = to.0, by = by.0, "a follower is to send a snapshot");
-        self.delegations.ask(cx.now, to, by, least);
+        self.delegations.insert(cx.now, to, by, least);
         cx.send(by, PeerMessage::SnapshotDelegated { to, least });
     }
 
@@ -117,7 +117,7 @@ impl SnapshotTransfers {
         cx: &mut Context,
     ) -> Option<Index> {
         match progress {
-            TransferProgress::UnderWay => self.delegations.is_alive(cx.now, to, by),
+            TransferProgress::InProgress => self.delegations.record_progress(cx.now, to, by),
             TransferProgress::Sent(upto) => return self.delegations.end(to, by).then_some(upto),
             TransferProgress::Failed if self.delegations.end(to, by) => self.send_instead(to, cx),
             TransferProgress::Failed => {} // a stale report
@@ -133,8 +133,8 @@ impl SnapshotTransfers {
     }
 
     /// Takes over the transfers that were delegated to the unreachable follower `by`.
-    pub(crate) fn lose_delegate(&mut self, by: NodeId, cx: &mut Context) {
-        for to in self.delegations.asked_of(by) {
+    pub(crate) fn delegate_unreachable(&mut self, by: NodeId, cx: &mut Context) {
+        for to in self.delegations.receivers_of(by) {
             self.delegations.end(to, by);
             self.send_instead(to, cx);
         }
@@ -143,7 +143,7 @@ impl SnapshotTransfers {
     /// Sends the progress reports that are due, and takes over the transfers whose followers have timed out.
     pub(crate) fn check_delegations(&mut self, cx: &mut Context) {
         while let Some((leader, to)) = self.sending.progress_report_due(cx.now) {
-            cx.send(leader, PeerMessage::SnapshotProgress { to, progress: TransferProgress::UnderWay });
+            cx.send(leader, PeerMessage::SnapshotProgress { to, progress: TransferProgress::InProgress });
         }
         if !cx.leads() {
             self.delegations.clear();
@@ -164,10 +164,10 @@ impl SnapshotTransfers {
     }
 
     /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the transfer is complete.
-    pub(crate) fn taken(&mut self, to: NodeId, index: Index, offset: u64, cx: &mut Context) -> bool {
+    pub(crate) fn acknowledged(&mut self, to: NodeId, index: Index, offset: u64, cx: &mut Context) -> bool {
         let is_complete = self.sending.is_complete(to, index, offset);
         if !is_complete {
-            read(self.sending.taken(cx.now, to, index, offset), cx);
+            read(self.sending.acknowledged(cx.now, to, index, offset), cx);
         }
         is_complete
     }
@@ -184,8 +184,8 @@ impl SnapshotTransfers {
     }
 }
 
-fn read(piece: Option<ChunkRead>, cx: &mut Context) {
-    cx.actions.extend(piece.map(Action::ReadChunk));
+fn read(chunk: Option<ChunkRead>, cx: &mut Context) {
+    cx.actions.extend(chunk.map(Action::ReadChunk));
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use consensus_api::mutation::mutated;
 use consensus_api::{Index, NodeId, Time};
 
-use crate::replica::apply::retention::NOWHERE;
+use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::outputs::{Chunk, ChunkRead};
 
 /// The outgoing snapshot transfers, by receiver.
@@ -32,7 +32,7 @@ struct Sending {
     /// The time at which the chunk in flight was sent.
     sent_at: Time,
     /// The current timeout for an acknowledgement.
-    patience: Duration,
+    timeout: Duration,
     /// The time at which to resend the chunk in flight. [`Time::MAX`] while the chunk is being read.
     retry_at: Time,
     /// The time since which the transport has reported the peer as unreachable.
@@ -58,9 +58,9 @@ pub(crate) struct Ended {
 /// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may request another transfer.
 const ATTEMPTS_MAX: u32 = 10;
 /// Number of consecutive unacknowledged attempts after which progress reports to the leader stop.
-const UNANSWERED_MAX: u32 = 2;
+const UNACKNOWLEDGED_MAX: u32 = 2;
 /// Upper limit of the timeout, which doubles with each retry, as a multiple of the initial timeout.
-const PATIENCE_FACTOR_MAX: u32 = 16;
+const TIMEOUT_FACTOR_MAX: u32 = 16;
 /// Time for which a peer may be unreachable before its transfer fails, as a multiple of the initial timeout. This closes the snapshot. If
 /// the peer returns, the engine requests another transfer, and the peer reports where to resume.
 const ABSENCE_FACTOR_MAX: u32 = 8;
@@ -79,11 +79,11 @@ impl Transfers {
             }
             return None;
         }
-        let (patience, sent_at) = (self.retry_after, Time::ZERO);
+        let (timeout, sent_at) = (self.retry_after, Time::ZERO);
         let (offset, attempts, retry_at) = (0, 0, Time::MAX);
         let (index, total, lost_since, on_behalf_of) = (None, 0, None, None);
         let sending =
-            Sending { index, total, offset, attempts, sent_at, patience, retry_at, lost_since, on_behalf_of };
+            Sending { index, total, offset, attempts, sent_at, timeout, retry_at, lost_since, on_behalf_of };
         self.sending.insert(to, sending);
         Some(ChunkRead { to, index: None, offset: 0 })
     }
@@ -101,11 +101,11 @@ impl Transfers {
     /// Returns the leader and the receiver of a transfer whose progress report is due. No report is sent while the receiver does not
     /// respond, because the leader may be able to reach it.
     pub(crate) fn progress_report_due(&mut self, now: Time) -> Option<(NodeId, NodeId)> {
-        let pause = self.retry_after / 2;
+        let interval = self.retry_after / 2;
         self.sending.iter_mut().find_map(|(to, sending)| {
             let due = sending.on_behalf_of.as_mut().filter(|it| it.report_at <= now)?;
-            due.report_at = now + pause;
-            (sending.attempts < UNANSWERED_MAX).then_some((due.leader, *to))
+            due.report_at = now + interval;
+            (sending.attempts < UNACKNOWLEDGED_MAX).then_some((due.leader, *to))
         })
     }
 
@@ -128,7 +128,7 @@ impl Transfers {
         sending.index = Some(index);
         sending.total = chunk.total;
         sending.sent_at = now;
-        sending.retry_at = now + sending.patience;
+        sending.retry_at = now + sending.timeout;
         true
     }
 
@@ -140,7 +140,13 @@ impl Transfers {
 
     /// Handles an acknowledgement up to `offset`, and returns the next chunk to read. Returns `None` if that chunk is already in flight.
     /// The acknowledgement then belongs to a duplicate, and sending again would perpetuate the duplication.
-    pub(crate) fn taken(&mut self, now: Time, to: NodeId, index: Index, offset: u64) -> Option<ChunkRead> {
+    pub(crate) fn acknowledged(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        index: Index,
+        offset: u64,
+    ) -> Option<ChunkRead> {
         let sending = self.sending.get_mut(&to).filter(|sending| sending.index == Some(index))?;
         if sending.retry_at == Time::MAX || offset == sending.offset {
             return None;
@@ -148,7 +154,7 @@ impl Transfers {
         // Measure only chunks that were sent once, because otherwise it is unknown which copy was acknowledged (Karn and Partridge 1987).
         if sending.attempts == 0 {
             let usual = now.since(sending.sent_at) * 2;
-            sending.patience = usual.clamp(self.retry_after, self.retry_after * PATIENCE_FACTOR_MAX);
+            sending.timeout = usual.clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
         }
         sending.attempts = if offset > sending.offset { 0 } else { sending.attempts + 1 };
         sending.offset = offset;
@@ -167,9 +173,9 @@ impl Transfers {
     }
 
     /// Records whether the transport can reach `to`.
-    pub(crate) fn is_within_reach(&mut self, now: Time, to: NodeId, is_within_reach: bool) {
+    pub(crate) fn set_reachable(&mut self, now: Time, to: NodeId, is_reachable: bool) {
         if let Some(sending) = self.sending.get_mut(&to) {
-            sending.lost_since = (!is_within_reach).then(|| sending.lost_since.unwrap_or(now));
+            sending.lost_since = (!is_reachable).then(|| sending.lost_since.unwrap_or(now));
         }
     }
 
@@ -181,7 +187,7 @@ impl Transfers {
     /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first chunk is not read yet needs index 1.
     pub(crate) fn needed(&self) -> Index {
         let after = self.sending.values().map(|sending| sending.index.unwrap_or_default().next());
-        after.min().unwrap_or(NOWHERE)
+        after.min().unwrap_or(NO_INDEX)
     }
 
     pub(crate) fn are_none(&self) -> bool {
@@ -190,19 +196,19 @@ impl Transfers {
 
     pub(crate) fn next_deadline(&self) -> Time {
         let report_at = |sending: &Sending| sending.on_behalf_of.map_or(Time::MAX, |it| it.report_at);
-        let given_up_at = |sending: &Sending| self.given_up_at(sending);
-        let due = self.sending.values().map(|it| it.retry_at.min(report_at(it)).min(given_up_at(it)));
+        let fails_at = |sending: &Sending| self.fails_at(sending);
+        let due = self.sending.values().map(|it| it.retry_at.min(report_at(it)).min(fails_at(it)));
         due.min().unwrap_or(Time::MAX)
     }
 
-    fn given_up_at(&self, sending: &Sending) -> Time {
+    fn fails_at(&self, sending: &Sending) -> Time {
         sending.lost_since.map_or(Time::MAX, |since| since + self.retry_after * ABSENCE_FACTOR_MAX)
     }
 
     /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a peer whose transfer must fail, after too
     /// many attempts or too long without a connection.
     pub(crate) fn overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
-        if let Some((to, _)) = self.sending.iter().find(|(_, sending)| self.given_up_at(sending) <= now) {
+        if let Some((to, _)) = self.sending.iter().find(|(_, sending)| self.fails_at(sending) <= now) {
             return Some(Err(*to));
         }
         let (to, sending) = self.sending.iter_mut().find(|(_, sending)| sending.retry_at <= now)?;
@@ -211,7 +217,7 @@ impl Transfers {
             return Some(Err(*to));
         }
         sending.retry_at = Time::MAX;
-        sending.patience = (sending.patience * 2).min(self.retry_after * PATIENCE_FACTOR_MAX);
+        sending.timeout = (sending.timeout * 2).min(self.retry_after * TIMEOUT_FACTOR_MAX);
         Some(Ok(ChunkRead { to: *to, index: sending.index, offset: sending.offset }))
     }
 }
@@ -242,26 +248,26 @@ mod tests {
     }
 
     /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the number of chunks sent, and the end time.
-    fn send(piece_takes: Duration) -> (u64, Time) {
+    fn send(chunk_takes: Duration) -> (u64, Time) {
         let mut transfers = Transfers::new(RETRY_AFTER);
         let (mut now, mut free_at, mut sent) = (Time::ZERO, Time::ZERO, 0);
-        let mut answers: Vec<(Time, u64)> = Vec::new();
+        let mut acks: Vec<(Time, u64)> = Vec::new();
         let mut next = transfers.begin(PEER);
         loop {
             if let Some(read) = next.take() {
                 assert!(transfers.sent(now, PEER, &chunk(read.offset)));
-                free_at = free_at.max(now) + piece_takes;
-                answers.push((free_at, read.offset + 1));
+                free_at = free_at.max(now) + chunk_takes;
+                acks.push((free_at, read.offset + 1));
                 sent += 1;
             }
-            let answered = answers.first().map_or(Time::MAX, |(at, _)| *at);
-            now = answered.min(transfers.next_deadline());
-            if now == answered {
-                let (_, offset) = answers.remove(0);
+            let acked_at = acks.first().map_or(Time::MAX, |(at, _)| *at);
+            now = acked_at.min(transfers.next_deadline());
+            if now == acked_at {
+                let (_, offset) = acks.remove(0);
                 if transfers.is_complete(PEER, Index(9), offset) || offset == TOTAL {
                     return (sent, now);
                 }
-                next = transfers.taken(now, PEER, Index(9), offset);
+                next = transfers.acknowledged(now, PEER, Index(9), offset);
             } else {
                 next = transfers.overdue(now).and_then(Result::ok);
                 assert!(next.is_some(), "given up");
@@ -293,16 +299,16 @@ mod tests {
         }
         let now = transfers.next_deadline();
         assert_eq!(transfers.overdue(now).expect("it is overdue").err(), Some(PEER));
-        assert!(now < Time::ZERO + RETRY_AFTER * PATIENCE_FACTOR_MAX * ATTEMPTS_MAX);
+        assert!(now < Time::ZERO + RETRY_AFTER * TIMEOUT_FACTOR_MAX * ATTEMPTS_MAX);
     }
 
     #[test]
     fn a_peer_that_is_gone_is_given_up_sooner() {
         let mut transfers = begun();
-        transfers.is_within_reach(Time(1), PEER, false);
-        transfers.is_within_reach(Time(2), PEER, true);
-        transfers.is_within_reach(Time(3), PEER, false);
-        transfers.is_within_reach(Time(4), PEER, false);
+        transfers.set_reachable(Time(1), PEER, false);
+        transfers.set_reachable(Time(2), PEER, true);
+        transfers.set_reachable(Time(3), PEER, false);
+        transfers.set_reachable(Time(4), PEER, false);
         let ended = loop {
             let now = transfers.next_deadline();
             match transfers.overdue(now).expect("it is overdue") {
@@ -317,8 +323,8 @@ mod tests {
     #[test]
     fn a_peer_that_was_gone_and_answers_is_not_given_up() {
         let mut transfers = begun();
-        transfers.is_within_reach(Time(1), PEER, false);
-        transfers.taken(Time(2), PEER, chunk(0).mark.index, 5).expect("the next piece");
+        transfers.set_reachable(Time(1), PEER, false);
+        transfers.acknowledged(Time(2), PEER, chunk(0).mark.index, 5).expect("the next piece");
         assert_eq!(transfers.next_deadline(), Time::MAX, "it is being read");
     }
 
@@ -337,8 +343,8 @@ mod tests {
     #[test]
     fn a_receiver_that_begins_anew_says_where_to_go_on() {
         let mut transfers = begun();
-        assert_eq!(transfers.taken(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
+        assert_eq!(transfers.acknowledged(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
         assert!(transfers.sent(Time(2), PEER, &chunk(3)));
-        assert_eq!(transfers.taken(Time(3), PEER, Index(9), 0).map(|read| read.offset), Some(0));
+        assert_eq!(transfers.acknowledged(Time(3), PEER, Index(9), 0).map(|read| read.offset), Some(0));
     }
 }

@@ -1,13 +1,13 @@
 //! Tests of [`ApplyQueue`]: flow control, the snapshot schedule and log retention.
 
 use super::*;
-use crate::replica::apply::retention::NOWHERE;
+use crate::replica::apply::retention::NO_INDEX;
 
 const DURABLE: Index = Index(u64::MAX);
 
 fn queue(config: NodeConfig, apply_bytes_max: usize, applied: Index) -> ApplyQueue {
-    let options = NodeConfig { apply_bytes_max, apply_ahead_bytes_max: 100, ..config };
-    ApplyQueue::new(&Arc::new(options), applied)
+    let config = NodeConfig { apply_bytes_max, apply_ahead_bytes_max: 100, ..config };
+    ApplyQueue::new(&Arc::new(config), applied)
 }
 
 #[test]
@@ -20,12 +20,12 @@ fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
         ..NodeConfig::default()
     };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
-    (1..=7).for_each(|_| queue.hand_over(1 << 20, DURABLE));
-    assert!(!queue.snapshot_due());
-    queue.hand_over(1 << 20, DURABLE);
-    assert!(queue.snapshot_due());
-    assert!(!queue.snapshot_due(), "one at a time");
-    assert_eq!(queue.keep_from(Index(8), NOWHERE), Index(6));
+    (1..=7).for_each(|_| queue.dispatch(1 << 20, DURABLE));
+    assert!(!queue.begin_snapshot_if_due());
+    queue.dispatch(1 << 20, DURABLE);
+    assert!(queue.begin_snapshot_if_due());
+    assert!(!queue.begin_snapshot_if_due(), "one at a time");
+    assert_eq!(queue.keep_from(Index(8), NO_INDEX), Index(6));
     assert_eq!(
         queue.keep_from(Index(8), Index(7)),
         Index(4),
@@ -33,18 +33,18 @@ fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
     );
     assert_eq!(queue.keep_from(Index(8), Index(2)), Index(3), "there is a limit to what is kept for others");
     queue.snapshot_ended();
-    assert!(!queue.snapshot_due(), "counting begins anew");
+    assert!(!queue.begin_snapshot_if_due(), "counting begins anew");
 }
 
 #[test]
 fn no_number_of_entries_is_no_reason_for_a_snapshot() {
     let policy = NodeConfig { snapshot_every_entries: 0, ..NodeConfig::default() };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
-    assert!(!queue.snapshot_due(), "nothing has happened yet");
-    queue.hand_over(1 << 20, DURABLE);
-    assert!(!queue.snapshot_due());
-    queue.hand_over(64 << 20, DURABLE);
-    assert!(queue.snapshot_due(), "bytes still count");
+    assert!(!queue.begin_snapshot_if_due(), "nothing has happened yet");
+    queue.dispatch(1 << 20, DURABLE);
+    assert!(!queue.begin_snapshot_if_due());
+    queue.dispatch(64 << 20, DURABLE);
+    assert!(queue.begin_snapshot_if_due(), "bytes still count");
 }
 
 #[test]
@@ -58,9 +58,9 @@ fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone()
     };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     for index in (100..=100_000).step_by(100) {
-        (0..100).for_each(|_| queue.hand_over(1_000, DURABLE));
-        assert!(queue.snapshot_due());
-        assert_eq!(queue.keep_from(Index(index), NOWHERE), Index(index - 10));
+        (0..100).for_each(|_| queue.dispatch(1_000, DURABLE));
+        assert!(queue.begin_snapshot_if_due());
+        assert_eq!(queue.keep_from(Index(index), NO_INDEX), Index(index - 10));
         assert_eq!(queue.keep_from(Index(index), Index(index - 20)), Index(index - 31));
         assert_eq!(queue.keep_from(Index(index), Index(1)), Index(index - 50));
         queue.snapshot_ended();
@@ -72,43 +72,43 @@ fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone()
 fn the_state_machine_is_given_no_more_than_its_budget() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
     assert_eq!(queue.next(), Index(5));
-    queue.hand_over(60, DURABLE);
-    assert!(queue.has_room());
-    queue.hand_over(60, DURABLE);
-    assert!(!queue.has_room());
+    queue.dispatch(60, DURABLE);
+    assert!(queue.has_capacity());
+    queue.dispatch(60, DURABLE);
+    assert!(!queue.has_capacity());
     queue.applied_upto(Index(5));
-    assert!(queue.has_room());
+    assert!(queue.has_capacity());
     assert_eq!(queue.applied(), Index(5));
 }
 
 #[test]
 fn while_a_snapshot_is_restored_the_state_machine_is_given_nothing() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
-    queue.hand_over(60, DURABLE);
+    queue.dispatch(60, DURABLE);
     queue.skip_to(Index(90));
     queue.applied_upto(Index(5));
-    assert!(!queue.has_room());
+    assert!(!queue.has_capacity());
     queue.applied_upto(Index(90));
-    assert!(queue.has_room());
+    assert!(queue.has_capacity());
     assert_eq!(queue.next(), Index(91));
     queue.skip_to(Index(90));
-    assert!(queue.has_room(), "it is there already, so no report of its restore will come");
+    assert!(queue.has_capacity(), "it is there already, so no report of its restore will come");
 }
 
 #[test]
 fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snapshot_is_due() {
     let policy = NodeConfig { snapshot_every_entries: 4, ..NodeConfig::default() };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
-    queue.hand_over(60, Index(1));
-    queue.hand_over(60, Index(1));
+    queue.dispatch(60, Index(1));
+    queue.dispatch(60, Index(1));
     assert!(queue.may_run_ahead());
-    queue.hand_over(60, Index(1));
+    queue.dispatch(60, Index(1));
     assert!(!queue.may_run_ahead());
     queue.durable_upto(Index(2));
     assert!(queue.may_run_ahead());
-    queue.hand_over(1, Index(2));
+    queue.dispatch(1, Index(2));
     assert!(!queue.may_run_ahead(), "a snapshot is due");
-    assert!(queue.snapshot_due());
+    assert!(queue.begin_snapshot_if_due());
     assert!(queue.may_run_ahead());
 }
 
@@ -117,14 +117,14 @@ fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_i
     let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();
-    assert!(!queue.snapshot_due(), "there is nothing but that state");
-    queue.hand_over(60, DURABLE);
-    assert!(queue.snapshot_due());
+    assert!(!queue.begin_snapshot_if_due(), "there is nothing but that state");
+    queue.dispatch(60, DURABLE);
+    assert!(queue.begin_snapshot_if_due());
     queue.snapshot_ended();
-    queue.hand_over(60, DURABLE);
-    assert!(!queue.snapshot_due() && queue.lacks_first_snapshot());
+    queue.dispatch(60, DURABLE);
+    assert!(!queue.begin_snapshot_if_due() && queue.lacks_first_snapshot());
     assert_eq!(
-        queue.keep_from(Index(2), NOWHERE),
+        queue.keep_from(Index(2), NO_INDEX),
         Index(2),
         "the first entry goes, and the usual tail stays"
     );
@@ -132,15 +132,15 @@ fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_i
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();
     queue.skip_to(Index(90));
-    assert!(!queue.snapshot_due() && !queue.lacks_first_snapshot(), "another's snapshot has it");
+    assert!(!queue.begin_snapshot_if_due() && !queue.lacks_first_snapshot(), "another's snapshot has it");
 }
 
 #[test]
 fn first_snapshot_without_a_new_member_is_not_due() {
     let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
-    queue.hand_over(60, DURABLE);
-    assert!(queue.lacks_first_snapshot() && !queue.snapshot_due());
+    queue.dispatch(60, DURABLE);
+    assert!(queue.lacks_first_snapshot() && !queue.begin_snapshot_if_due());
     queue.replace_first_entry();
-    assert!(queue.snapshot_due());
+    assert!(queue.begin_snapshot_if_due());
 }

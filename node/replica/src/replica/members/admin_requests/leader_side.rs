@@ -12,7 +12,7 @@ use crate::replica::members::admin_dedup::RequestState;
 /// addresses, and so does the header of every snapshot chunk.
 pub(crate) fn too_long(current: &Membership, next: &Membership, cx: &Context) -> Option<String> {
     let bytes = current.encode().len() + next.encode().len();
-    let bytes_max = cx.options.entry_bytes_max.max(cx.options.command_bytes_max);
+    let bytes_max = cx.config.entry_bytes_max.max(cx.config.command_bytes_max);
     (bytes > bytes_max).then(|| {
         format!(
             "the members and their addresses, old and new, take {bytes} bytes, and an entry has room for {bytes_max}; use shorter addresses, or raise command_bytes_max"
@@ -25,14 +25,14 @@ impl<O> Members<O> {
     pub(crate) fn is_new_request(
         &mut self,
         request: ProposalId,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        match self.admin.dedup.take(request, in_force) {
+        match self.admin.dedup.take(request, effective) {
             RequestState::New => true,
-            RequestState::UnderWay => false,
+            RequestState::InProgress => false,
             RequestState::Ended(outcome) => {
-                self.send_outcome(request, outcome, in_force, cx);
+                self.send_outcome(request, outcome, effective, cx);
                 false
             }
         }
@@ -43,7 +43,7 @@ impl<O> Members<O> {
         &mut self,
         request: ProposalId,
         outcome: Outcome,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
         let outcome = match outcome {
@@ -53,7 +53,7 @@ impl<O> Members<O> {
             Outcome::Refused(refusal) => AdminOutcome::Refused(refusal.to_string()),
             Outcome::Unknown => AdminOutcome::Unknown,
         };
-        self.end_request(request, outcome, in_force, cx);
+        self.end_request(request, outcome, effective, cx);
     }
 
     /// Delivers the outcome of an admin request to the node that made the request.
@@ -61,11 +61,11 @@ impl<O> Members<O> {
         &mut self,
         request: ProposalId,
         outcome: AdminOutcome,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
         if request.node != cx.identity.node {
-            self.send_outcome(request, outcome, in_force, cx);
+            self.send_outcome(request, outcome, effective, cx);
         } else if request.incarnation == cx.identity.incarnation {
             self.admin_request_ended(request.sequence, outcome, cx);
         }
@@ -75,11 +75,11 @@ impl<O> Members<O> {
         &mut self,
         request: ProposalId,
         outcome: AdminOutcome,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) {
         let ProposalId { node, incarnation, sequence } = request;
-        self.admin.dedup.ended(request, outcome.clone(), in_force);
+        self.admin.dedup.ended(request, outcome.clone(), effective);
         cx.send(node, PeerMessage::AdminRequestEnded { incarnation, sequence, outcome });
     }
 }

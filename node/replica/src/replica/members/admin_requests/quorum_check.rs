@@ -67,7 +67,7 @@ impl QuorumChecks {
         QuorumCheck {
             id,
             request,
-            generation: cx.standing.generation,
+            generation: cx.engine_status.generation,
             arrived: cx.now,
             stale_until: cx.now.max(self.last_probe),
             responded: Vec::new(),
@@ -92,7 +92,7 @@ impl QuorumChecks {
             return false;
         }
         if cx.now >= check.probe_at {
-            check.probe_at = cx.now + cx.options.heartbeat;
+            check.probe_at = cx.now + cx.config.heartbeat;
             self.last_probe = Time(cx.now.max(self.last_probe).0.saturating_add(1));
             let probe = ClockMessage::Query { incarnation: cx.identity.incarnation, asked: self.last_probe };
             for voter in check.outstanding(current, next, cx.identity.node) {
@@ -130,27 +130,27 @@ impl QuorumCheck {
         if voters.is_empty() || voters == current.voters() {
             return Verdict::Confirmed;
         }
-        let (waited, timeout) = (cx.now.since(self.arrived), cx.options.election_timeout_max);
+        let (waited, timeout) = (cx.now.since(self.arrived), cx.config.election_timeout_max);
         let outstanding = self.outstanding(current, next, cx.identity.node);
-        let (mut silent, mut undecided, mut learners) = (Vec::new(), 0, Vec::new());
+        let (mut unreachable, mut undecided, mut learners) = (Vec::new(), 0, Vec::new());
         for &voter in voters {
             let has_responded = !outstanding.contains(&voter);
             match engine.hears(voter) {
                 _ if !current.is_voter(voter) => learners.extend((!has_responded).then_some(voter)),
                 Some(true) if has_responded => {}
-                Some(false) => silent.push(voter),
-                _ if !has_responded && waited >= timeout => silent.push(voter),
+                Some(false) => unreachable.push(voter),
+                _ if !has_responded && waited >= timeout => unreachable.push(voter),
                 _ => undecided += 1,
             }
         }
         let spare = voters.len().saturating_sub(quorum_size(engine, voters.len()));
-        if silent.len() + undecided + learners.len() <= spare {
+        if unreachable.len() + undecided + learners.len() <= spare {
             return Verdict::Confirmed;
         }
-        if silent.len() > spare {
-            return Verdict::Failed(AdminOutcome::Refused(refusal(&silent, voters)));
+        if unreachable.len() > spare {
+            return Verdict::Failed(AdminOutcome::Refused(refusal(&unreachable, voters)));
         }
-        match learners.first().filter(|_| silent.len() + learners.len() > spare) {
+        match learners.first().filter(|_| unreachable.len() + learners.len() > spare) {
             Some(&learner) if waited >= timeout.saturating_mul(LEARNER_TIMEOUTS) => {
                 Verdict::Failed(AdminOutcome::Refused(Refusal::NotCaughtUp(learner).to_string()))
             }
@@ -167,9 +167,10 @@ fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     majority(voters).max(if exceeds_majority { configured.min(voters) } else { 0 })
 }
 
-fn refusal(silent: &[NodeId], voters: &[NodeId]) -> String {
-    let named = names(silent);
-    let (node, does, it) = if silent.len() == 1 { ("node", "does", "it") } else { ("nodes", "do", "them") };
+fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
+    let named = names(unreachable);
+    let (node, does, it) =
+        if unreachable.len() == 1 { ("node", "does", "it") } else { ("nodes", "do", "them") };
     format!(
         "{node} {named} {does} not answer, and without {it} the voters that this leaves ({}) have no majority: nothing could \
          be decided any more; start {node} {named} first, or remove {it} instead; an operator can force it",

@@ -14,7 +14,7 @@ use crate::replica::members::bootstrap::Bootstrap;
 
 /// The result of a bootstrap.
 #[derive(Clone, Debug)]
-pub(crate) struct Beginning {
+pub(crate) struct BootstrapDecision {
     /// The initial members with their stores.
     pub(crate) members: Membership,
     /// `None` if an initial member runs a version before 0.1.2. The cluster gets its ID after the upgrade of that member.
@@ -23,7 +23,7 @@ pub(crate) struct Beginning {
 
 impl<O: Clone> Bootstrap<O> {
     fn hellos(&self) -> impl Iterator<Item = Option<&Hello>> {
-        self.met.values().map(|met| met.hello.as_ref())
+        self.responded.values().map(|response| response.hello.as_ref())
     }
 
     /// Returns the initial members whose initial state differs from this node's state. `checksum` is the checksum of this node's state.
@@ -36,8 +36,8 @@ impl<O: Clone> Bootstrap<O> {
             Some(other) => !self.state.matches(&other),
             None => checksum.zip(self.checksums.get(member)).is_some_and(|(own, other)| own != *other),
         };
-        let answers = self.met.iter().map(|(member, met)| (*member, met.hello));
-        answers.filter(differs).map(|(member, _)| member).collect()
+        let responses = self.responded.iter().map(|(member, response)| (*member, response.hello));
+        responses.filter(differs).map(|(member, _)| member).collect()
     }
 
     /// Returns whether all members that have responded are also bootstrapping, and support cluster IDs.
@@ -48,25 +48,28 @@ impl<O: Clone> Bootstrap<O> {
     /// Returns the members that have responded but are not ready.
     pub(super) fn unready(&self) -> impl Iterator<Item = NodeId> {
         let is_unready = |hello: Hello| hello.initial.is_some() && !hello.is_ready;
-        self.met.iter().filter(move |(_, met)| met.hello.is_some_and(is_unready)).map(|(member, _)| *member)
+        self.responded
+            .iter()
+            .filter(move |(_, response)| response.hello.is_some_and(is_unready))
+            .map(|(member, _)| *member)
     }
 
     /// Returns any member that has reported that it is ready.
     pub(super) fn ready_member(&self) -> Option<NodeId> {
-        self.met
+        self.responded
             .iter()
-            .find(|(_, met)| met.hello.is_some_and(|hello| hello.is_ready))
+            .find(|(_, response)| response.hello.is_some_and(|hello| hello.is_ready))
             .map(|(member, _)| *member)
     }
 
     /// Returns the decision, if it can be made. All of `members` must have responded with the same state.
-    pub(super) fn beginning(&self, identity: &Identity, members: Membership) -> Option<Beginning> {
+    pub(super) fn decision(&self, identity: &Identity, members: Membership) -> Option<BootstrapDecision> {
         let origin = match self.hellos().find_map(|hello| hello?.origin) {
             Some(origin) => Some(Origin { initial: origin.initial.map(|_| self.state), ..origin }),
             None if !self.all_know_cluster_ids() => None,
             None if self.unready().next().is_some() => return None,
             None => Some(Origin::of_bootstrap(identity, &members, self.state)),
         };
-        Some(Beginning { members, origin })
+        Some(BootstrapDecision { members, origin })
     }
 }

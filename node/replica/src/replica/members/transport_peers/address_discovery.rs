@@ -22,36 +22,36 @@ pub(crate) struct AddressDiscovery {
     /// The addresses that the transport uses or tries.
     known: BTreeMap<NodeId, String>,
     /// The peers with an open connection.
-    within_reach: Vec<NodeId>,
+    reachable: Vec<NodeId>,
     /// The time since which this node has had no leader.
     leaderless_since: Option<Time>,
     /// The earliest time of the next query.
-    ask_at: Time,
-    look_at: Time,
+    query_at: Time,
+    deadline: Time,
     /// Whether connections have changed since `AddressRecords` was last updated.
-    pub(crate) is_news: bool,
+    pub(crate) have_connections_changed: bool,
 }
 
 impl AddressDiscovery {
     pub(crate) const fn new() -> Self {
         Self {
             known: BTreeMap::new(),
-            within_reach: Vec::new(),
+            reachable: Vec::new(),
             leaderless_since: None,
-            ask_at: Time::ZERO,
-            look_at: Time::MAX,
-            is_news: false,
+            query_at: Time::ZERO,
+            deadline: Time::MAX,
+            have_connections_changed: false,
         }
     }
 
     pub(crate) const fn next_deadline(&self) -> Time {
-        self.look_at
+        self.deadline
     }
 
     /// Allows a query at once, because a peer became reachable.
-    pub(crate) const fn ask(&mut self, now: Time) {
-        self.ask_at = now;
-        self.is_news = true;
+    pub(crate) const fn query_now(&mut self, now: Time) {
+        self.query_at = now;
+        self.have_connections_changed = true;
     }
 
     /// Returns whether the transport uses addresses.
@@ -61,18 +61,18 @@ impl AddressDiscovery {
 
     /// Returns the connected peers.
     pub(crate) fn reached(&self) -> impl Iterator<Item = NodeId> {
-        self.within_reach.iter().copied()
+        self.reachable.iter().copied()
     }
 
     /// Returns the address at which `node` is connected.
     pub(crate) fn found(&self, node: NodeId) -> Option<&str> {
-        self.known.get(&node).filter(|_| self.within_reach.contains(&node)).map(String::as_str)
+        self.known.get(&node).filter(|_| self.reachable.contains(&node)).map(String::as_str)
     }
 
     /// Returns whether no query is needed while this node has a leader.
     pub(crate) fn is_steady(&self, members: &Membership, cx: &Context) -> bool {
         let has_all = || self.leaderless_since.is_none() && !self.lacks_any(members, cx.identity.node);
-        !self.is_news && (self.within_reach.is_empty() || has_all())
+        !self.have_connections_changed && (self.reachable.is_empty() || has_all())
     }
 
     /// Returns whether the membership is empty, or the address of another member is unknown.
@@ -93,34 +93,34 @@ impl AddressDiscovery {
         let found = || connections.iter().filter(|connection| !connection.address.is_empty());
         self.known = found().map(|found| (found.peer, found.address.to_string())).collect();
         let open = found().filter(|found| found.reach == ConnectionState::Open).map(|found| found.peer);
-        let before = std::mem::replace(&mut self.within_reach, open.collect());
+        let before = std::mem::replace(&mut self.reachable, open.collect());
         // A peer that reconnects may be a new incarnation at a new address.
-        self.is_news = true;
-        if self.within_reach.iter().any(|peer| !before.contains(peer)) {
-            self.ask(now);
+        self.have_connections_changed = true;
+        if self.reachable.iter().any(|peer| !before.contains(peer)) {
+            self.query_now(now);
         }
     }
 
     /// Requests the members' addresses from the connected peers, if this node may lack some.
     pub(crate) fn discover(&mut self, members: &Membership, versions: &Versions, cx: &mut Context) {
-        let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
-        self.look_at = Time::MAX;
-        if self.within_reach.is_empty() {
+        let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
+        self.deadline = Time::MAX;
+        if self.reachable.is_empty() {
             return;
         }
         let is_urgent = self.lacks_any(members, me);
-        self.leaderless_since = match cx.standing.leader {
+        self.leaderless_since = match cx.engine_status.leader {
             Some(_) => None,
             None => Some(self.leaderless_since.unwrap_or(cx.now)),
         };
         let from =
-            if is_urgent { Some(cx.now) } else { self.leaderless_since.map(|since| since + patience * 2) };
+            if is_urgent { Some(cx.now) } else { self.leaderless_since.map(|since| since + timeout * 2) };
         let Some(from) = from else { return };
-        self.look_at = from.max(self.ask_at);
-        if self.look_at <= cx.now {
-            self.ask_at = cx.now + patience;
-            self.look_at = self.ask_at;
-            for peer in &self.within_reach {
+        self.deadline = from.max(self.query_at);
+        if self.deadline <= cx.now {
+            self.query_at = cx.now + timeout;
+            self.deadline = self.query_at;
+            for peer in &self.reachable {
                 versions.ask_for_members(*peer, cx);
             }
         }
@@ -143,11 +143,17 @@ impl TransportPeers {
     }
 
     /// Handles the addresses that `from` reports. The transport dials each reported node whose address was unknown.
-    pub(crate) fn hear(&mut self, from: NodeId, told: &Membership, members: &Membership, cx: &mut Context) {
+    pub(crate) fn addresses_received(
+        &mut self,
+        from: NodeId,
+        reported: &Membership,
+        members: &Membership,
+        cx: &mut Context,
+    ) {
         let me = cx.identity.node;
-        self.records.hear(from, me, told);
-        for node in told.members().filter(|node| *node != me) {
-            if let Some(address) = told.address(node)
+        self.records.record_report(from, me, reported);
+        for node in reported.members().filter(|node| *node != me) {
+            if let Some(address) = reported.address(node)
                 && self.discovery.lacks(members, node)
             {
                 self.discovery.known.insert(node, address.to_owned());

@@ -27,7 +27,7 @@ pub(crate) struct AddressRecords {
     /// The report of each member since it last became reachable.
     reports: BTreeMap<NodeId, AddressReport>,
     /// For each member, the time since which a version request has had no response. Release 0.1.0 never responds.
-    unanswered: BTreeMap<NodeId, Time>,
+    no_response_since: BTreeMap<NodeId, Time>,
     /// Addresses that an operator has announced while the log cannot record moves.
     announced: BTreeMap<NodeId, String>,
     /// The generation that this node leads, or zero if it is not the leader.
@@ -35,11 +35,11 @@ pub(crate) struct AddressRecords {
     /// Whether an entry with addresses is in flight.
     is_writing: bool,
     /// Whether a leadership transfer waits for that entry.
-    hands_over: bool,
-    ask_at: Time,
+    has_deferred_transfer: bool,
+    query_at: Time,
     /// Timeout for responses. It doubles with each round, because some members never respond.
     wait: Duration,
-    look_at: Time,
+    deadline: Time,
 }
 
 /// The addresses that a member has reported.
@@ -48,7 +48,7 @@ struct AddressReport {
     /// The member's advertised address.
     own: Option<String>,
     /// The address at which the member reaches this node.
-    finds_us_at: Option<String>,
+    reaches_us_at: Option<String>,
 }
 
 impl AddressRecords {
@@ -56,92 +56,97 @@ impl AddressRecords {
         Self {
             own: None,
             reports: BTreeMap::new(),
-            unanswered: BTreeMap::new(),
+            no_response_since: BTreeMap::new(),
             announced: BTreeMap::new(),
             generation: Generation::ZERO,
             is_writing: false,
-            hands_over: false,
-            ask_at: Time::ZERO,
+            has_deferred_transfer: false,
+            query_at: Time::ZERO,
             wait: Duration::ZERO,
-            look_at: Time::MAX,
+            deadline: Time::MAX,
         }
     }
 
     pub(crate) const fn next_deadline(&self) -> Time {
-        self.look_at
+        self.deadline
     }
 
     /// Returns whether the recorded leadership is current, and no leadership transfer is deferred.
     pub(crate) fn is_steady(&self, cx: &Context) -> bool {
-        self.generation == if cx.leads() { cx.standing.generation } else { Generation::ZERO }
-            && !self.hands_over
+        self.generation == if cx.leads() { cx.engine_status.generation } else { Generation::ZERO }
+            && !self.has_deferred_transfer
     }
 
     /// Discards all reports and queries again, because the members or their addresses have changed.
-    pub(crate) fn look_again(&mut self, now: Time) {
+    pub(crate) fn reset(&mut self, now: Time) {
         self.reports.clear();
-        self.ask_anew(now);
+        self.query_now(now);
     }
 
     /// Discards the report of a member that became unreachable. It may have another address when it reconnects.
-    pub(crate) fn lose(&mut self, peer: NodeId) {
+    pub(crate) fn peer_unreachable(&mut self, peer: NodeId) {
         self.reports.remove(&peer);
     }
 
     /// Records that `peer` has responded to a version request.
     pub(crate) fn version_received(&mut self, peer: NodeId) {
-        self.unanswered.remove(&peer);
+        self.no_response_since.remove(&peer);
     }
 
     /// Schedules an immediate query, if this node is the leader.
-    fn ask_anew(&mut self, now: Time) {
+    fn query_now(&mut self, now: Time) {
         if self.generation != Generation::ZERO {
-            (self.ask_at, self.wait, self.look_at) = (now, Duration::ZERO, now);
+            (self.query_at, self.wait, self.deadline) = (now, Duration::ZERO, now);
         }
     }
 
     /// Defers a leadership transfer if an entry with addresses is in flight. Returns whether the transfer was deferred.
-    pub(crate) const fn delays_handing_over(&mut self) -> bool {
-        self.hands_over = self.is_writing;
-        self.hands_over
+    pub(crate) const fn defer_transfer(&mut self) -> bool {
+        self.has_deferred_transfer = self.is_writing;
+        self.has_deferred_transfer
     }
 
     /// Records the addresses that `from` reports for itself and for this node.
-    pub(crate) fn hear(&mut self, from: NodeId, me: NodeId, members: &Membership) {
+    pub(crate) fn record_report(&mut self, from: NodeId, me: NodeId, members: &Membership) {
         if self.generation != Generation::ZERO && members.contains(me) {
             let address = |node| members.address(node).map(str::to_owned);
-            self.reports.insert(from, AddressReport { own: address(from), finds_us_at: address(me) });
-            self.look_at = Time::ZERO;
+            self.reports.insert(from, AddressReport { own: address(from), reaches_us_at: address(me) });
+            self.deadline = Time::ZERO;
         }
     }
 }
 
 impl AddressRecords {
     /// Updates the leadership. `leads` is the generation that this node leads. Queries again if connections have changed.
-    pub(crate) fn follow(&mut self, now: Time, leads: Option<Generation>, has_news: bool) {
+    pub(crate) fn set_leadership(
+        &mut self,
+        now: Time,
+        leads: Option<Generation>,
+        have_connections_changed: bool,
+    ) {
         let generation = leads.unwrap_or_default();
         if self.generation != generation {
-            (self.generation, self.look_at, self.is_writing) = (generation, Time::MAX, false);
-            self.look_again(now);
+            (self.generation, self.deadline, self.is_writing) = (generation, Time::MAX, false);
+            self.reset(now);
         }
-        if has_news {
-            self.ask_anew(now);
+        if have_connections_changed {
+            self.query_now(now);
         }
     }
 
     /// Returns `true` once when a deferred leadership transfer can proceed.
-    pub(crate) const fn resumes_handing_over(&mut self) -> bool {
-        let does = self.hands_over && !self.is_writing;
-        self.hands_over &= !does;
+    pub(crate) const fn resume_transfer(&mut self) -> bool {
+        let does = self.has_deferred_transfer && !self.is_writing;
+        self.has_deferred_transfer &= !does;
         does
     }
 
     /// Handles the outcome of the entry with addresses.
     pub(crate) fn recorded(&mut self, outcome: &AdminOutcome, cx: &Context) {
-        let timing = cx.options.timing();
+        let timing = cx.config.timing();
         self.is_writing = false;
         if self.generation != Generation::ZERO {
-            self.look_at = match outcome {
+            self.deadline = match outcome {
                 AdminOutcome::Done => cx.now,
                 AdminOutcome::NotTaken => cx.now + timing.heartbeat,
                 AdminOutcome::Refused(_) | AdminOutcome::Unknown => cx.now + timing.election_timeout_max,
@@ -154,25 +159,25 @@ impl<O> Members<O> {
     /// Returns the membership with corrected addresses, if this leader should propose it now.
     pub(crate) fn addresses_to_record(
         &mut self,
-        in_force: &Membership,
+        effective: &Membership,
         cx: &mut Context,
     ) -> Option<Membership> {
         let records = &mut self.peers.records;
-        if cx.now < records.look_at {
+        if cx.now < records.deadline {
             return None; // the common case
         }
-        records.look_at = Time::MAX;
+        records.deadline = Time::MAX;
         // Wait until a membership change has completed.
-        if records.is_writing || self.ask_for_addresses(in_force, cx) || in_force.is_joint() {
+        if records.is_writing || self.ask_for_addresses(effective, cx) || effective.is_joint() {
             return None;
         }
-        let new = in_force.members().filter_map(|node| Some((node, self.new_address(node, in_force, cx)?)));
+        let new = effective.members().filter_map(|node| Some((node, self.new_address(node, effective, cx)?)));
         let new: Vec<(NodeId, &str)> = new.collect();
-        let described = described(in_force, &new)?;
-        let gives_way = self.admin.is_busy();
+        let described = with_new_addresses(effective, &new)?;
+        let yields_to_admin = self.admin.is_busy();
         let records = &mut self.peers.records;
-        if gives_way {
-            records.look_at = cx.now + cx.options.heartbeat;
+        if yields_to_admin {
+            records.deadline = cx.now + cx.config.heartbeat;
             return None;
         }
         records.is_writing = true;
@@ -181,55 +186,56 @@ impl<O> Members<O> {
 
     /// Queries the members whose reports are missing. Returns whether to wait for the responses. The wait is short, because some members
     /// never respond.
-    fn ask_for_addresses(&mut self, in_force: &Membership, cx: &mut Context) -> bool {
-        let (me, patience) = (cx.identity.node, cx.options.election_timeout_max);
+    fn ask_for_addresses(&mut self, effective: &Membership, cx: &mut Context) -> bool {
+        let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
         let (discovery, versions, records) = (&self.peers.discovery, &self.versions, &mut self.peers.records);
         let is_own_open = records.own.is_some()
-            && (in_force.address(me) != records.own.as_deref() || in_force.moves_from(me).is_some());
+            && (effective.address(me) != records.own.as_deref() || effective.moves_from(me).is_some());
         let is_open = |peer: &NodeId| {
             !versions.has_sent_version(*peer)
                 || !records.reports.contains_key(peer)
-                    && (is_own_open || in_force.address(*peer) != discovery.found(*peer))
+                    && (is_own_open || effective.address(*peer) != discovery.found(*peer))
         };
         let open: Vec<NodeId> =
-            discovery.reached().filter(|peer| in_force.contains(*peer)).filter(is_open).collect();
+            discovery.reached().filter(|peer| effective.contains(*peer)).filter(is_open).collect();
         if open.is_empty() {
             return false;
         }
-        let is_due = records.ask_at <= cx.now;
+        let is_due = records.query_at <= cx.now;
         if is_due {
-            records.wait = (records.wait * 2).clamp(patience, patience * 32);
-            records.ask_at = cx.now + records.wait;
+            records.wait = (records.wait * 2).clamp(timeout, timeout * 32);
+            records.query_at = cx.now + records.wait;
             for peer in &open {
                 if !versions.ask_for_members(*peer, cx) {
-                    records.unanswered.entry(*peer).or_insert(cx.now);
+                    records.no_response_since.entry(*peer).or_insert(cx.now);
                 }
             }
         }
-        records.look_at = records.ask_at;
-        records.wait <= patience && open.iter().any(|peer| in_force.is_voter(*peer))
+        records.deadline = records.query_at;
+        records.wait <= timeout && open.iter().any(|peer| effective.is_voter(*peer))
     }
 
     /// Returns the address to record for `node`, if the log needs an update.
-    fn new_address(&self, node: NodeId, in_force: &Membership, cx: &Context) -> Option<&str> {
+    fn new_address(&self, node: NodeId, effective: &Membership, cx: &Context) -> Option<&str> {
         let (me, records) = (cx.identity.node, &self.peers.records);
         let found = if node == me {
             let own = records.own.as_deref();
-            own.filter(|_| records.reports.values().any(|report| report.finds_us_at.as_deref() == own))
+            own.filter(|_| records.reports.values().any(|report| report.reaches_us_at.as_deref() == own))
         } else {
             self.peers.discovery.found(node)
         };
-        let (found, former) = (found?, in_force.moves_from(node));
-        if in_force.address(node) == Some(found) {
+        let (found, former) = (found?, effective.moves_from(node));
+        if effective.address(node) == Some(found) {
             return former.map(|_| found); // the announced move has happened
         }
-        let says = node == me || records.reports.get(&node)?.own.as_deref() == Some(found);
+        let is_self_reported = node == me || records.reports.get(&node)?.own.as_deref() == Some(found);
         let is_announced =
-            records.announced.get(&node).is_some_and(|to| in_force.address(node) == Some(to.as_str()));
+            records.announced.get(&node).is_some_and(|to| effective.address(node) == Some(to.as_str()));
         let is_still_there =
             is_announced || former.is_some_and(|former| former.is_empty() || former == found);
         let has_sent_version = |voter: &NodeId| *voter == me || self.versions.has_sent_version(*voter);
-        (says && !is_still_there && in_force.voters().iter().all(has_sent_version)).then_some(found)
+        (is_self_reported && !is_still_there && effective.voters().iter().all(has_sent_version))
+            .then_some(found)
     }
 }
 
@@ -239,10 +245,10 @@ impl TransportPeers {
         if !self.discovery.has_addresses() {
             return target;
         }
-        let (records, patience) = (&mut self.records, cx.options.election_timeout_max);
-        let is_old = |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + patience <= cx.now;
+        let (records, timeout) = (&mut self.records, cx.config.election_timeout_max);
+        let is_old = |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + timeout <= cx.now;
         // Members of release 0.1.0 would dial the new address in vain until the member has moved.
-        if records.unanswered.iter().any(is_old) {
+        if records.no_response_since.iter().any(is_old) {
             let new = target.members().filter(|node| target.address(*node) != before.address(*node));
             records.announced.extend(new.filter_map(|node| Some((node, target.address(node)?.to_owned()))));
             return target;
@@ -271,7 +277,7 @@ impl TransportPeers {
 }
 
 /// Returns `members` with the `new` addresses, or `None` if nothing changes. Skips an address that another member has.
-fn described(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
+fn with_new_addresses(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
     let set =
         |to: &Membership, (node, address): &(NodeId, &str)| to.clone().with_address(*node, address).ok();
     let all = new.iter().try_fold(members.clone(), |described, one| set(&described, one));

@@ -19,23 +19,23 @@ use consensus_api::{Entry, Error, Membership, NodeId, PayloadSchema, Reads, Time
 
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
-use crate::replica::requests::queue::of_users;
+use crate::replica::requests::queue::client_commands;
 
 /// The command schemas of this node and of its peers.
 #[derive(Debug, Default)]
-pub(crate) struct Forms {
+pub(crate) struct CommandSchemas {
     own: Arc<PayloadSchema>,
     own_digest: u32,
     /// The members that run the same state machine version and have reported a schema digest.
     peers: BTreeMap<NodeId, Peer>,
     /// Whether this node's digest was sent to all members.
-    pub(crate) has_greeted: bool,
+    pub(crate) is_digest_sent: bool,
     /// The time since which a member with a different schema has been known.
     mixed_since: Option<Time>,
     /// The time until which commands wait for the schemas of other members.
-    open_until: Option<Time>,
+    undecided_until: Option<Time>,
     /// The last warning about a schema mismatch.
-    said: Option<String>,
+    last_warning: Option<String>,
 }
 
 /// The command schema of another member.
@@ -45,7 +45,7 @@ struct Peer {
     /// The member's schema if it differs, and how much of this node's commands it can decode. `None` until the full schema arrives.
     other: Option<(PayloadSchema, Reads)>,
     /// Whether the member is unreachable. It may restart with another program.
-    is_lost: bool,
+    is_unreachable: bool,
 }
 
 /// The decision about this node's commands.
@@ -57,7 +57,7 @@ enum Verdict {
     Undecided,
 }
 
-impl Forms {
+impl CommandSchemas {
     pub(crate) fn own(&self) -> &PayloadSchema {
         &self.own
     }
@@ -72,26 +72,26 @@ impl Forms {
     }
 
     /// Records the schema digest of a member, or 0 if it is not comparable. Returns whether it differs from this node's digest.
-    pub(crate) fn hear(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
+    pub(crate) fn record_digest(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
         if digest == 0 || self.own_digest == 0 {
             self.peers.remove(&from);
         } else {
-            let peer = self.peers.entry(from).or_insert(Peer { digest, other: None, is_lost: false });
+            let peer = self.peers.entry(from).or_insert(Peer { digest, other: None, is_unreachable: false });
             peer.other.take_if(|_| peer.digest != digest);
-            (peer.digest, peer.is_lost) = (digest, false);
+            (peer.digest, peer.is_unreachable) = (digest, false);
         }
-        self.note_mixture(now);
+        self.update_mixed(now);
         self.peers.get(&from).is_some_and(|peer| peer.digest != self.own_digest)
     }
 
     /// Records the full schema of a member.
-    pub(crate) fn learn(&mut self, now: Time, from: NodeId, form: PayloadSchema) {
-        let (digest, reads) = (form.digest(), form.reads(&self.own));
-        self.peers.insert(from, Peer { digest, other: Some((form, reads)), is_lost: false });
-        self.note_mixture(now);
+    pub(crate) fn record_schema(&mut self, now: Time, from: NodeId, schema: PayloadSchema) {
+        let (digest, reads) = (schema.digest(), schema.reads(&self.own));
+        self.peers.insert(from, Peer { digest, other: Some((schema, reads)), is_unreachable: false });
+        self.update_mixed(now);
     }
 
-    fn note_mixture(&mut self, now: Time) {
+    fn update_mixed(&mut self, now: Time) {
         let is_mixed = self.peers.values().any(|peer| self.reads(peer) != Some(Reads::All));
         self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
     }
@@ -105,26 +105,27 @@ impl Forms {
     }
 
     /// Schedules sending this node's digest again, because a member has connected.
-    pub(crate) const fn greet_again(&mut self) {
-        self.has_greeted = false;
+    pub(crate) const fn resend_digest(&mut self) {
+        self.is_digest_sent = false;
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        self.open_until.unwrap_or(Time::MAX)
+        self.undecided_until.unwrap_or(Time::MAX)
     }
 
     /// Marks `node` as unreachable. It may restart with another program.
-    pub(crate) fn lose(&mut self, node: NodeId) {
+    pub(crate) fn peer_unreachable(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.is_lost = true;
+            peer.is_unreachable = true;
         }
     }
 
     /// Returns the reachable members that know fewer variants than this node.
     fn behind(&self, members: &Membership) -> Vec<(NodeId, &PayloadSchema)> {
-        let within_reach = self.peers.iter().filter(|(node, peer)| !peer.is_lost && members.contains(**node));
-        let behind = within_reach.filter_map(|(node, peer)| match &peer.other {
-            Some((form, Reads::KnownVariants)) => Some((*node, form)),
+        let reachable =
+            self.peers.iter().filter(|(node, peer)| !peer.is_unreachable && members.contains(**node));
+        let behind = reachable.filter_map(|(node, peer)| match &peer.other {
+            Some((schema, Reads::KnownVariants)) => Some((*node, schema)),
             _ => None,
         });
         behind.collect()
@@ -140,7 +141,7 @@ impl Forms {
 
     /// Returns whether a reachable member's full schema is outstanding.
     fn is_awaited(&self) -> bool {
-        self.peers.values().any(|peer| !peer.is_lost && self.reads(peer).is_none())
+        self.peers.values().any(|peer| !peer.is_unreachable && self.reads(peer).is_none())
     }
 
     fn verdict(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> Verdict {
@@ -158,11 +159,11 @@ impl Forms {
     }
 }
 
-impl Forms {
+impl CommandSchemas {
     /// Sets this node's command schema, which is unknown until then.
-    pub(crate) fn set_own(&mut self, form: Arc<PayloadSchema>) {
-        self.own_digest = form.digest();
-        self.own = form;
+    pub(crate) fn set_own(&mut self, schema: Arc<PayloadSchema>) {
+        self.own_digest = schema.digest();
+        self.own = schema;
     }
 
     /// Rejects the queued commands that other members could not decode. Returns `false` while that is undecided.
@@ -172,14 +173,14 @@ impl Forms {
         proposals: &mut Proposals<P>,
         cx: &mut Context,
     ) -> bool {
-        self.open_until = None;
+        self.undecided_until = None;
         let Some(since) = self.mixed_since else { return true }; // the common case
         if proposals.is_idle() {
             return true;
         }
-        let (me, known_at) = (cx.identity.node, since + cx.options.election_timeout_max);
+        let (me, known_at) = (cx.identity.node, since + cx.config.election_timeout_max);
         let verdict = self.verdict(me, members.voters(), cx.now >= known_at);
-        self.open_until = (verdict == Verdict::Undecided).then_some(known_at);
+        self.undecided_until = (verdict == Verdict::Undecided).then_some(known_at);
         match verdict {
             Verdict::Undecided => return false,
             Verdict::Refused => {
@@ -189,16 +190,16 @@ impl Forms {
                      here, or one whose commands they can read",
                     named(&others)
                 );
-                if self.said.as_ref() != Some(&reason) {
-                    self.said = Some(reason.clone());
-                    cx.note(reason.clone());
+                if self.last_warning.as_ref() != Some(&reason) {
+                    self.last_warning = Some(reason.clone());
+                    cx.warn(reason.clone());
                 }
                 proposals.refuse_where(|_| true, &Error::Refused { reason });
             }
             Verdict::Accepted => {
-                for (node, form) in self.behind(members) {
+                for (node, schema) in self.behind(members) {
                     let reason = format!("node {node} does not know this command; upgrade it first");
-                    proposals.refuse_where(|command| !form.knows(command), &Error::Refused { reason });
+                    proposals.refuse_where(|command| !schema.knows(command), &Error::Refused { reason });
                 }
             }
         }
@@ -215,7 +216,7 @@ impl Forms {
         members: &Membership,
     ) -> bool {
         let Some(peer) = self.peers.get(&from) else { return false };
-        let mut commands = of_users(entry.kind, entry.commands());
+        let mut commands = client_commands(entry.kind, entry.commands());
         match self.reads(peer) {
             Some(Reads::All) if peer.digest == self.own_digest => false,
             Some(Reads::All | Reads::KnownVariants) => commands.any(|command| !self.own.knows(&command)),
@@ -237,29 +238,29 @@ fn named(nodes: &[NodeId]) -> String {
 mod tests {
     use super::*;
 
-    fn of<T: serde::de::DeserializeOwned>() -> Forms {
+    fn of<T: serde::de::DeserializeOwned>() -> CommandSchemas {
         let own = PayloadSchema::of::<T>();
-        Forms { own_digest: own.digest(), own: own.into(), ..Forms::default() }
+        CommandSchemas { own_digest: own.digest(), own: own.into(), ..CommandSchemas::default() }
     }
 
     /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers. `None` in `others` is a member without a
     /// report.
-    fn verdict_among(others: &[Option<Forms>]) -> [Verdict; 2] {
-        let mut forms = of::<u64>();
+    fn verdict_among(others: &[Option<CommandSchemas>]) -> [Verdict; 2] {
+        let mut schemas = of::<u64>();
         for (node, other) in (2..).map(NodeId).zip(others) {
             let Some(other) = other else { continue };
-            if forms.hear(Time::ZERO, node, other.own_digest) {
-                forms.learn(Time::ZERO, node, other.own().clone());
+            if schemas.record_digest(Time::ZERO, node, other.own_digest) {
+                schemas.record_schema(Time::ZERO, node, other.own().clone());
             }
         }
         let voters: Vec<_> = (1..=others.len() as u64 + 1).map(NodeId).collect();
-        [false, true].map(|has_waited| forms.verdict(NodeId(1), &voters, has_waited))
+        [false, true].map(|has_waited| schemas.verdict(NodeId(1), &voters, has_waited))
     }
 
     #[test]
     fn the_larger_side_continues_without_the_silent_members() {
         let (alike, other) = (|| Some(of::<u64>()), || Some(of::<String>()));
-        let unknown = || Some(Forms::default());
+        let unknown = || Some(CommandSchemas::default());
         assert_eq!(verdict_among(&[None, None, None, None]), [Verdict::Accepted, Verdict::Accepted]);
         assert_eq!(verdict_among(&[unknown(), None, alike(), None]), [Verdict::Accepted, Verdict::Accepted]);
         assert_eq!(verdict_among(&[other(), other()]), [Verdict::Refused, Verdict::Refused]);
@@ -272,22 +273,28 @@ mod tests {
 
     #[test]
     fn commands_wait_for_the_form_of_one_that_differs() {
-        let (mut forms, peer, voters) = (of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
+        let (mut schemas, peer, voters) = (of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
         let digest = PayloadSchema::of::<String>().digest();
-        assert!(!forms.hear(Time::ZERO, peer, of::<u64>().own_digest) && forms.mixed_since.is_none());
-        assert!(forms.hear(Time(5), peer, digest));
-        let verdict = |forms: &Forms| [false, true].map(|waited| forms.verdict(NodeId(1), &voters, waited));
+        assert!(
+            !schemas.record_digest(Time::ZERO, peer, of::<u64>().own_digest) && schemas.mixed_since.is_none()
+        );
+        assert!(schemas.record_digest(Time(5), peer, digest));
+        let verdict = |schemas: &CommandSchemas| {
+            [false, true].map(|waited| schemas.verdict(NodeId(1), &voters, waited))
+        };
         assert_eq!(
-            (verdict(&forms), forms.mixed_since),
+            (verdict(&schemas), schemas.mixed_since),
             ([Verdict::Undecided, Verdict::Accepted], Some(Time(5)))
         );
-        forms.learn(Time(6), peer, PayloadSchema::of::<String>());
-        assert_eq!(verdict(&forms), [Verdict::Undecided, Verdict::Refused]);
-        assert!(forms.hear(Time(7), peer, digest), "the peer may have missed the answer");
-        assert!(!forms.is_awaited(), "nothing has changed");
+        schemas.record_schema(Time(6), peer, PayloadSchema::of::<String>());
+        assert_eq!(verdict(&schemas), [Verdict::Undecided, Verdict::Refused]);
+        assert!(schemas.record_digest(Time(7), peer, digest), "the peer may have missed the answer");
+        assert!(!schemas.is_awaited(), "nothing has changed");
         // The peer is restarted with the matching program.
-        forms.lose(peer);
-        assert!(!forms.hear(Time(8), peer, of::<u64>().own_digest) && forms.mixed_since.is_none());
-        assert_eq!(verdict(&forms), [Verdict::Accepted; 2]);
+        schemas.peer_unreachable(peer);
+        assert!(
+            !schemas.record_digest(Time(8), peer, of::<u64>().own_digest) && schemas.mixed_since.is_none()
+        );
+        assert_eq!(verdict(&schemas), [Verdict::Accepted; 2]);
     }
 }
