@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn control_comes_first_and_order_holds_within_a_lane() {
+    fn poll_prefers_control_lane_and_keeps_lane_order() {
         let network = LocalNetwork::new();
         let (mut a, mut b) = (attached(&network, 1, "x"), attached(&network, 2, "x"));
         for (lane, text) in [(Lane::Data, "1"), (Lane::Bulk, "2"), (Lane::Control, "3"), (Lane::Data, "4")] {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn another_cluster_is_refused_once_and_a_restarted_node_is_found_again() {
+    fn foreign_cluster_is_rejected_once_and_restarted_node_reconnects() {
         let network = LocalNetwork::new();
         let (mut a, mut foreign) = (attached(&network, 1, "x"), attached(&network, 2, "y"));
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn an_isolated_node_neither_hears_nor_is_heard_until_it_is_healed() {
+    fn isolated_node_loses_frames_until_healed() {
         let network = LocalNetwork::new();
         let (mut a, mut b) = (attached(&network, 1, "x"), attached(&network, 2, "x"));
         network.isolate(2);

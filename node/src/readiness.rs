@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_polled_until_it_has_nothing_and_again_once_it_wakes() {
+    fn source_after_pending_is_polled_only_when_woken() {
         let (sender, mut source) = unbounded();
         let (mut readiness, mut polls) = (Readiness::of(Waker::noop()), 0);
         let mut poll_source = |readiness: &mut Readiness| {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_wakes_while_it_is_polled_is_polled_again() {
+    fn source_waking_during_poll_is_polled_again() {
         let (mut readiness, mut polls) = (Readiness::of(Waker::noop()), 0);
         for _ in 0..3 {
             let result = readiness.poll(|cx| {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_runs_as_soon_as_it_is_woken_polls_the_source() {
+    fn task_polled_during_wake_polls_source() {
         let task = Arc::new(PollsAtOnce {
             readiness: Mutex::new(Readiness::default()),
             found: AtomicBool::new(false),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_is_polled_from_elsewhere_is_woken_there() {
+    fn source_after_task_change_wakes_new_task() {
         let (sender, mut source) = unbounded::<()>();
         let (mut readiness, tasks) = (Readiness::default(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
         for task in &tasks {

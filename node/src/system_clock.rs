@@ -124,7 +124,7 @@ mod tests {
 
     /// Linux's uptime counts sleep.
     #[test]
-    fn the_clock_advances_while_the_machine_sleeps() {
+    fn clock_matches_uptime() {
         let uptime = || {
             let text = std::fs::read_to_string("/proc/uptime").unwrap();
             Duration::from_secs_f64(text.split(' ').next().unwrap().parse().unwrap())
@@ -138,13 +138,13 @@ mod tests {
     /// offset.
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_clock_counts_what_passed_while_others_stood_still() {
+    fn clock_with_boot_time_offset_counts_sleep() {
         let may = std::process::Command::new("unshare").args(["--time", "true"]).status();
         if !may.is_ok_and(|status| status.success()) {
             eprintln!("skipped: no time namespace can be made here");
             return;
         }
-        let name = "system_clock::tests::the_clock_advances_while_the_machine_sleeps";
+        let name = "system_clock::tests::clock_matches_uptime";
         let program = std::env::current_exe().unwrap();
         let output = std::process::Command::new("unshare")
             .args(["--time", "--fork", "--boottime", "1000"])

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_agrees_is_distinguished_from_one_of_sessions() {
+    fn agreed_in_session_entry_returns_none() {
         let entry = |body| Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body);
         let agreement = entry(version(1, 7).agreement(ClusterId([3; 16])));
         assert_eq!(ClusterVersion::cluster_id_in(&agreement), Some(ClusterId([3; 16])));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn who_runs_less_is_named() {
+    fn describe_blockers_older_member_is_named() {
         let behind = vec![(NodeId(1), Some(version(1, 2))), (NodeId(2), Some(version(1, 0)))];
         let mut upgrade = Upgrade { behind, ..Upgrade::default() };
         assert_eq!(upgrade.describe_blockers(2).as_deref(), Some("node 2 runs version 0; upgrade it first"));

@@ -224,7 +224,7 @@ mod tests {
 
     /// A command that does not fit would block the proposal queue forever.
     #[test]
-    fn the_largest_command_has_room_in_an_entry_when_it_comes_in_a_session() {
+    fn largest_command_in_session_fits_into_entry() {
         let check =
             |command_bytes_max| Options { command_bytes_max, ..Options::default() }.check(usize::MAX).is_ok();
         let op = SessionOp::Command { session: SessionId::default(), sequence: 1, acknowledged: 1 };
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_released_options_have_the_same_defaults() {
+    fn options_default_equals_node_config_default() {
         assert_eq!(NodeConfig::from(Options::default()), NodeConfig::default());
     }
 
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_a_node_is_refused_by_name_value_and_range() {
+    fn check_out_of_range_names_option_value_and_range() {
         let apply = refusal(|options| options.apply_bytes_max = 0);
         assert_eq!(apply, "the option apply_bytes_max is 0; it may be 1 or more (16 MiB by default)");
         let heartbeat = refusal(|options| options.timing.heartbeat = Duration::from_nanos(1));
@@ -255,7 +255,7 @@ mod tests {
         assert!(frame.starts_with("the option flow.frame_bytes_max is 18446744073709551615; "), "{frame}");
         let unfit = refusal(|options| options.flow.frame_bytes_max = 20 << 20);
         assert!(
-            unfit.contains("must fit into a frame of the transport, which has room for 16776192"),
+            unfit.contains("must fit into a frame of the transport, whose capacity is 16776192"),
             "{unfit}"
         );
         for broken in [

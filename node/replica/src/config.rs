@@ -209,7 +209,7 @@ impl NodeConfig {
             Some((option, bytes)) => {
                 let capacity = frame_bytes_max - FRAME_OVERHEAD_BYTES;
                 let problem = format!(
-                    "is {bytes}; it must fit into a frame of the transport, which has room for {capacity}: choose less, or larger frames"
+                    "is {bytes}; it must fit into a frame of the transport, whose capacity is {capacity}: choose less, or larger frames"
                 );
                 Err(OptionError::new(option, problem))
             }

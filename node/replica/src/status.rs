@@ -222,7 +222,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn without_a_leader_the_node_names_the_members_to_start() {
+    fn why_no_leader_names_cause_and_members_to_start() {
         let why = |status: &Status| status.why_no_leader().unwrap();
         let new = status(ConnectionState::Closed);
         assert!(

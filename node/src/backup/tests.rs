@@ -47,7 +47,7 @@ fn read(file: &[u8]) -> Result<BackupInfo, BackupError> {
 const BYTES: usize = 2 * CHUNK_BYTES + 5;
 
 #[test]
-fn a_backup_is_read_as_it_was_written() {
+fn backup_any_size_round_trips() {
     for bytes in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, BYTES] {
         let (mut info, state) = (info(bytes as u64), state(bytes, 1));
         let (file, checksum) = write(&info, &state);
@@ -63,7 +63,7 @@ fn a_backup_is_read_as_it_was_written() {
 }
 
 #[test]
-fn every_flipped_bit_is_refused_and_located() {
+fn read_flipped_bit_fails_with_position() {
     let (mut file, _) = write(&info(BYTES as u64), &state(BYTES, 1));
     let begins = file.len() - BYTES;
     let mut prng = Prng(2);
@@ -84,7 +84,7 @@ fn every_flipped_bit_is_refused_and_located() {
 }
 
 #[test]
-fn every_cut_and_whatever_follows_is_refused() {
+fn read_truncated_or_extended_backup_fails() {
     let (mut file, _) = write(&info(BYTES as u64), &state(BYTES, 1));
     let mut prng = Prng(3);
     let anywhere: Vec<usize> = (0..100).map(|_| prng.below(file.len() as u64) as usize).collect();
@@ -99,7 +99,7 @@ fn every_cut_and_whatever_follows_is_refused() {
 }
 
 #[test]
-fn a_piece_of_another_place_or_another_backup_is_refused() {
+fn read_chunk_from_other_position_or_backup_fails() {
     let (info, state) = (info(BYTES as u64), state(BYTES, 1));
     let (file, _) = write(&info, &state);
     let (later, _) = write(&BackupInfo { taken_at: LogTime(9), ..info.clone() }, &state);
@@ -116,7 +116,7 @@ fn a_piece_of_another_place_or_another_backup_is_refused() {
 
 /// Fuzzes the description while keeping its checksums valid.
 #[test]
-fn any_description_is_read_or_refused() {
+fn read_fuzzed_description_never_panics() {
     let (file, _) = write(&info(0), &[]);
     let described = &file[20..file.len() - 4];
     let mut prng = Prng(4);
@@ -144,7 +144,7 @@ fn any_description_is_read_or_refused() {
 }
 
 #[test]
-fn other_files_and_later_formats_are_distinguished() {
+fn read_foreign_file_or_newer_format_names_cause() {
     let error = read(b"PK\x03\x04").expect_err("a zip file").to_string();
     assert!(error.contains("this is no backup"), "{error}");
     let (mut file, _) = write(&info(0), &[]);
@@ -156,7 +156,7 @@ fn other_files_and_later_formats_are_distinguished() {
 }
 
 #[test]
-fn a_backup_describes_its_content_to_an_operator() {
+fn display_shows_backup_description() {
     let info = BackupInfo { checksum: 0xabc, ..info(17) };
     let expected = "backup of cluster orders (engine raft), taken at 2026-12-24T11:33:20Z\n\
                     holds every entry up to 70, the last proposed at 2000-02-29T00:00:00Z\n\

@@ -246,7 +246,7 @@ mod tests {
     use replica::LoadPurpose;
 
     #[test]
-    fn what_is_read_from_the_log_is_asked_for_though_nothing_has_rung() {
+    fn load_without_wake_up_is_polled() {
         let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
         let mut inputs = Inputs::<Idle>::new(RequestReceiver::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);

@@ -136,7 +136,7 @@ impl SnapshotIo {
         let members = mark.membership.encode().len();
         let capacity = self.frame_bytes_max.saturating_sub(members).min(SNAPSHOT_CHUNK_BYTES_MAX);
         if capacity == 0 {
-            return Err(format!("its members take {members} bytes, and a frame has room for no more"));
+            return Err(format!("its members take {members} bytes, and a frame has no space left for data"));
         }
         let bytes = reader.read_at(offset, capacity).await.map_err(|error| error.to_string())?;
         if offset + bytes.len() as u64 >= total {
@@ -184,7 +184,7 @@ mod tests {
     const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 16;
 
     #[test]
-    fn a_piece_fits_into_a_frame_however_many_the_members_are() {
+    fn chunk_with_large_membership_fits_into_frame() {
         for (count, frame_bytes_max) in [(3, 64 << 10), (200, 64 << 10), (3, 16 << 20), (300, 16 << 20)] {
             let address = "a".repeat(Membership::ADDRESS_BYTES_MAX);
             let mut membership = Membership::of_voters((0..count).map(NodeId)).unwrap();

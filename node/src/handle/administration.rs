@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_to_a_node_that_ends_fail_with_the_cause() {
+    fn request_to_stopping_node_fails_with_cause() {
         let ended = Error::Stopped { cause: "the disk panicked".into() };
         assert_eq!(end_of(async |node| node.members().await), ended);
         assert_eq!(end_of(async |node| node.take_snapshot().await), ended);

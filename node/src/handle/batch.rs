@@ -125,7 +125,7 @@ mod tests {
 
     /// An iterator's size hint may be too low, or wrong.
     #[test]
-    fn a_body_is_the_same_however_many_commands_were_expected() {
+    fn push_wrong_size_hint_yields_same_body() {
         let commands = [&b"one"[..], b"", b"three"];
         let mut plain = BytesMut::new();
         commands.iter().for_each(|command| Commands::push(&mut plain, command).unwrap());

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_take_no_more_than_there_is() {
+    fn try_take_over_capacity_fails() {
         let (budget, ..) = Budget::<()>::channel(10, None);
         assert!(!budget.try_take(11));
         assert!(budget.try_take(4) && budget.try_take(6));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn no_group_overtakes_one_that_waits_for_the_host() {
+    fn group_waiting_for_host_is_not_overtaken() {
         let of_host = Arc::new(HostBudget::new(10));
         let [(large, _a, mut of_large), (small, _b, mut of_small)] =
             [(); 2].map(|()| Budget::channel(10, Some(of_host.clone())));
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn no_request_overtakes_one_that_waits() {
+    fn waiting_request_is_not_overtaken() {
         let (budget, _handle, mut node) = Budget::channel(10, None);
         assert!(budget.try_take(10));
         let tokens =
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_up_leaves_the_room_to_others() {
+    fn cancelled_request_unblocks_next_request() {
         let (budget, _handle, mut node) = Budget::channel(10, None);
         assert!(budget.try_take(8));
         let gone = budget.wait(7, "gone").unwrap();
@@ -256,21 +256,21 @@ mod tests {
     }
 
     #[test]
-    fn who_finds_room_after_all_does_not_wait() {
+    fn wait_with_free_capacity_sends_at_once() {
         let (budget, _handle, mut node) = Budget::channel(10, None);
         let _token = budget.wait(10, "lucky").unwrap();
         assert_eq!(received(&mut node), ["lucky"]);
     }
 
     #[test]
-    fn who_queues_while_room_is_made_is_seen() {
+    fn wait_concurrent_with_release_is_not_lost() {
         let (budget, handle, mut node) = Budget::channel(10, None);
         let client = || {
             for _ in 0..20_000 {
                 assert!(budget.try_take(10) && handle.send(None).is_ok());
                 let (response, responded) = mpsc::channel();
                 let _token = budget.wait(10, Some(response)).unwrap();
-                responded.recv_timeout(Duration::from_secs(20)).expect("it has had its turn");
+                responded.recv_timeout(Duration::from_secs(20)).expect("the waiting request was sent");
             }
         };
         thread::scope(|scope| {
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn no_request_waits_for_a_node_that_has_ended() {
+    fn wait_after_close_fails() {
         let (budget, _handle, _node) = Budget::channel(10, None);
         assert!(budget.try_take(10));
         let token = budget.wait(1, "waiting").unwrap();
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_with_a_request_may_come_again() {
+    fn request_drop_using_budget_does_not_deadlock() {
         let (budget, handle, node) = Budget::channel(10, None);
         let wait = |bytes| budget.wait(bytes, Reentrant(budget.clone()));
         let [_first, given_up, _second, _third] = [8; 4].map(wait);

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_returns_once() {
+    fn merged_permits_release_each_byte_once() {
         let (release, released) = channel();
         let issuer = PermitIssuer::new(move |bytes| release.send(bytes).unwrap());
         let mut permits = [1, 20, 300].map(|bytes| issuer.permit(bytes));

@@ -9,7 +9,7 @@ use crate::handle::permit::Permit;
 use replica::caught;
 use replica::{Reply, SessionAnswer};
 
-const KEEP_PANICKED: &str = "the caller panicked over the answer";
+const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 
 /// The result of a write: its log index and its response.
 pub(crate) type WriteResult<A> = Result<(Index, A), Error>;

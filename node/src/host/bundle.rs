@@ -196,7 +196,7 @@ mod tests {
         #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(36), ..ProptestConfig::default() })]
 
         #[test]
-        fn a_bundle_reads_back_as_it_was_written(mut items in vec(item(), 0..8), body in vec(any::<u8>(), 0..9)) {
+        fn bundle_round_trips(mut items in vec(item(), 0..8), body in vec(any::<u8>(), 0..9)) {
             let (mut head, last) = (encoded(&items), Frame { head: "head".into(), body: body.into() });
             put_last_frame(GroupId(7), &last.head, &mut head);
             let bundle = Frame { head: head.freeze(), body: last.body.clone() };
@@ -205,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_bundle_ends_with_its_first_error(items in vec(item(), 1..8), at: usize, byte: u8, kept: usize) {
+        fn damaged_bundle_ends_at_first_error(items in vec(item(), 1..8), at: usize, byte: u8, kept: usize) {
             let mut head = encoded(&items);
             let len = head.len();
             head[at % len] = byte;
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_the_specification() {
+    fn encoding_matches_specification() {
         let frame = Frame { head: "h".into(), body: "bb".into() };
         let record = QuiescenceRecord {
             generation: Generation::new(2, NodeId(3)),

@@ -125,7 +125,7 @@ mod tests {
     use crate::host::bundle::{Item, Items};
 
     #[test]
-    fn frames_keep_their_order_fit_the_transport_and_outlast_a_full_queue() {
+    fn flush_after_full_transport_keeps_order_and_size_limit() {
         let (mut outbox, mut bundles) = (Outbox::new(10_000), Vec::new());
         let frame = |bytes: usize| Frame { head: "head".into(), body: vec![7; bytes].into() };
         let sizes = [0, 100, 4_000, 4_000, 4_000, 9_982, 1, 5_000, 2];

@@ -248,11 +248,11 @@ impl Task {
                     self.notify(group, Notices::CHECK, mailboxes);
                 }
                 LinkAction::Confirmed => {
-                    tracing::info!("the host of node {peer} pulses");
+                    tracing::info!("host heartbeats from node {peer} established");
                     self.deliver_to_other_groups(&TransportEvent::Connected(peer), mailboxes);
                 }
                 LinkAction::TimedOut => tracing::info!(
-                    "the host of node {peer} is silent: the groups that it leads elect other leaders"
+                    "host heartbeats from node {peer} timed out: the groups that it leads elect other leaders"
                 ),
             }
         }

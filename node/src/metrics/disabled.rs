@@ -7,7 +7,7 @@ use crate::metrics::Gauges;
 /// Records nothing.
 pub(crate) struct Metrics;
 
-#[allow(clippy::unused_self, reason = "the shape of the one that counts")]
+#[allow(clippy::unused_self, reason = "the same signatures as with the feature")]
 impl Metrics {
     pub(crate) const fn new(_: &Identity, _: Option<GroupId>) -> Self {
         Self

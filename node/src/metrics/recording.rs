@@ -53,18 +53,18 @@ const TOUCH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The name, the unit and the description of each counter.
 const COUNTERS: [(&str, Unit, &str); 14] = [
-    ("quorate_proposals_total", Unit::Count, "Commands handed to this node."),
-    ("quorate_proposal_bytes_total", Unit::Bytes, "Bytes of commands handed to this node."),
-    ("quorate_reads_total", Unit::Count, "Linearizable reads handed to this node."),
+    ("quorate_proposals_total", Unit::Count, "Commands proposed on this node."),
+    ("quorate_proposal_bytes_total", Unit::Bytes, "Bytes of commands proposed on this node."),
+    ("quorate_reads_total", Unit::Count, "Linearizable reads requested on this node."),
     ("quorate_failed_total", Unit::Count, "Commands and reads that ended with an error."),
-    ("quorate_writes_total", Unit::Count, "Batches handed to the log."),
+    ("quorate_writes_total", Unit::Count, "Batches submitted to the log."),
     ("quorate_frames_sent_total", Unit::Count, "Frames that the transport took."),
     ("quorate_bytes_sent_total", Unit::Bytes, "Bytes of frames that the transport took."),
     ("quorate_frames_dropped_total", Unit::Count, "Frames that the transport did not take."),
-    ("quorate_frames_received_total", Unit::Count, "Frames that came."),
-    ("quorate_bytes_received_total", Unit::Bytes, "Bytes of frames that came."),
+    ("quorate_frames_received_total", Unit::Count, "Frames received."),
+    ("quorate_bytes_received_total", Unit::Bytes, "Bytes of frames received."),
     ("quorate_snapshots_taken_total", Unit::Count, "Snapshots of this node's own state."),
-    ("quorate_snapshots_received_total", Unit::Count, "Snapshots that came from a peer."),
+    ("quorate_snapshots_received_total", Unit::Count, "Snapshots received from a peer."),
     ("quorate_elections_total", Unit::Count, "Elections that this node started."),
     ("quorate_leader_changes_total", Unit::Count, "Times this node learned of another leader."),
 ];
@@ -90,7 +90,11 @@ fn describe() {
     for (name, unit, description) in GAUGES {
         describe_gauge!(name, unit, description);
     }
-    describe_histogram!(WRITE_SECONDS, Unit::Seconds, "From handing a batch to the log until it is durable.");
+    describe_histogram!(
+        WRITE_SECONDS,
+        Unit::Seconds,
+        "Time from submitting a batch to the log until it is durable."
+    );
 }
 
 impl Metrics {

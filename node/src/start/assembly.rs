@@ -108,6 +108,6 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Parts<S, E, L, T> 
 fn no_thread(_: std::io::Error) -> StartError {
     StartError::Options {
         field: "apply_on",
-        problem: "is not `Inline`, so the state machine needs a thread, and the system grants none; raise its limit or apply inline",
+        problem: "is not `Inline`, so the state machine needs a thread, and no thread can be spawned; raise the system's limit or apply inline",
     }
 }

@@ -322,7 +322,7 @@ const NAME_ONE: &str = "which engine that is depends on the features that the pr
 pub(crate) fn check_persisted_index(node: NodeId, own: Option<Index>, last: Index) -> Result<(), StartError> {
     let Some(own) = own.filter(|own| *own > last) else { return Ok(()) };
     let problem = format!(
-        "the state machine says that it holds everything up to entry {own}, but the log ends at {last}: one of the two is another's, or was lost; give both an empty folder, and add the node again"
+        "the state machine says that it holds everything up to entry {own}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again"
     );
     Err(StartError::Log { node, problem })
 }
@@ -366,7 +366,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_error_for_a_node_outside_the_initial_members_says_how_it_joins() {
+    fn check_members_node_not_listed_suggests_join() {
         let error = check_members(NodeId(4), &[1, 2, 3].map(NodeId)).unwrap_err().to_string();
         assert!(error.contains("a node that was added later starts with `join()`"), "{error}");
     }

@@ -43,7 +43,7 @@ async fn copy<Old: Engine, New: Engine>(
         return Err(refuse(old_node, "it holds no snapshot to take along; run it until it has taken one"));
     };
     let membership = members_without_stores(snapshot.mark())
-        .ok_or_else(|| refuse(old_node, "a change of members is under way; let it end first"))?;
+        .ok_or_else(|| refuse(old_node, "a membership change is in progress; let it end first"))?;
     attach_empty::<New>(&cluster, node, &mut new).await?;
     // Generation zero is below every generation of the new engine.
     let mark = SnapshotMark { index: snapshot.mark().index, generation: Generation::ZERO, membership };
@@ -67,7 +67,7 @@ pub(crate) async fn attach_empty<E: Engine>(
     {
         return Ok(());
     }
-    Err(refuse(node, "it is not empty; choose an empty folder".to_owned()))
+    Err(refuse(node, "it is not empty; choose an empty directory".to_owned()))
 }
 
 /// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last index.

@@ -92,7 +92,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let (inner, node) = (&host.inner, host.id());
         let shared = &inner.state.shared;
         if config.timing() != shared.settings.timing {
-            let problem = "or an election timeout differs from the host's; all groups share its pulses, so set them with `group_config`, and here alike";
+            let problem = "or an election timeout differs from the host's; all groups share the host heartbeats, so use the same values here and in `group_config`";
             return Err(StartError::Options { field: "heartbeat", problem });
         }
         // Validate before the group's log is created.

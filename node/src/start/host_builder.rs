@@ -134,7 +134,7 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         T: Transport,
     {
         let problem =
-            "is a choice that cannot tell its engine before a node starts; name one with `.engine::<E>()`";
+            "is a choice that cannot name its engine before a node starts; name one with `.engine::<E>()`";
         let engine = E::name(self.storage.engine()?.as_deref())
             .ok_or(StartError::Options { field: "engine", problem })?;
         let inner =

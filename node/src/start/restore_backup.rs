@@ -93,7 +93,7 @@ fn check<S: StateMachine>(
     }
     if S::Command::form().reads(&backup.commands) == Reads::Nothing {
         let (found, expected) = (info.service.clone(), type_name::<S>().to_owned());
-        let remedy = "its commands have another form, so restore it with the program that wrote it";
+        let remedy = "its commands have another schema, so restore it with the program that wrote it";
         return Err(BackupError::Foreign { what: "service", found, expected, remedy });
     }
     if let Some(own) = machine.applied().filter(|own| *own > Index::ZERO) {

@@ -279,7 +279,7 @@ impl<E: Engine, L> fmt::Display for UnsafeRecovery<E, L> {
             f,
             "* every write that was answered and is not among these entries is lost, and it is unknown"
         )?;
-        writeln!(f, "  how many there are; a client that repeats one in its session carries it out anew;")?;
+        writeln!(f, "  how many there are; a client that repeats one in its session has it applied again;")?;
         if committed < last {
             writeln!(
                 f,

@@ -64,8 +64,8 @@ pub(crate) async fn run_on_thread<T: Send + 'static>(
         // The caller may have stopped waiting.
         let _ = sender.send(caught(work));
     };
-    let started = thread::Builder::new().name("quorate-beside".to_owned()).spawn(work);
-    started.map_err(|error| Failure(format!("the system grants no thread: {error}")))?;
+    let started = thread::Builder::new().name("quorate-blocking".to_owned()).spawn(work);
+    started.map_err(|error| Failure(format!("no thread can be spawned: {error}")))?;
     let done = done.await.unwrap_or_else(|_| Err("no message".to_owned()));
     done.map_err(|message| Failure(format!("it panicked: {message}")))
 }

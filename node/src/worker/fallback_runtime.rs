@@ -68,7 +68,7 @@ impl FallbackRuntime {
         }
         if self.started.get().is_none() {
             tracing::debug!(
-                "the snapshot storage is waited for on a runtime of its own, for this one has no other thread"
+                "the snapshot storage runs on a fallback runtime, because the node's runtime has no other thread"
             );
             let started =
                 Started::new().map_err(|error| Failure(format!("there is no runtime for it: {error}")));
@@ -79,7 +79,7 @@ impl FallbackRuntime {
     }
 }
 
-const STORAGE_TIMED_OUT: &str = "the snapshot storage did not answer within five minutes; if it waits for a task of the runtime whose only \
+const STORAGE_TIMED_OUT: &str = "the snapshot storage did not respond within 5 minutes; if it waits for a task of the runtime whose only \
                      thread starts this node, start the node on a runtime of several threads";
 
 impl Started {

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_that_hang_get_the_others_another_thread() {
+    fn blocked_jobs_cause_extra_thread() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let pool = Pool::new("test", 1, runtime.handle().clone());
         let ((release, hung), (done, finished)) = (channel::<()>(), channel());

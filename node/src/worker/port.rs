@@ -155,7 +155,7 @@ impl<S: StateMachine> WorkerPort<S> {
         {
             if matches!(&work, Work::Apply(works) if restores(works)) {
                 let cause = format!(
-                    "a snapshot cannot be restored, because the system grants no thread for it: {error}"
+                    "a snapshot cannot be restored, because no thread can be spawned for it: {error}"
                 );
                 feedback.push(Feedback::Failed(Failure(cause)));
                 return true;

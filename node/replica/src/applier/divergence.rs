@@ -115,10 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_that_differs_from_a_majority_is_reported() {
+    fn digest_differing_from_majority_fails_only_that_replica() {
         let mut diverged = with_own(20, 7);
         assert_eq!(report(&mut diverged, 3, 20, 7), Ok(()));
-        assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()), "one other is no majority");
+        assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()), "1 other replica is not a majority");
         let failure = report(&mut diverged, 2, 20, 5).unwrap_err();
         assert!(failure.0.contains("after entry 20 differs"), "{failure}");
         let mut correct = with_own(20, 5);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn one_node_that_tells_twice_counts_once_and_an_index_of_its_own_is_needed() {
+    fn digest_repeated_or_without_own_digest_is_no_failure() {
         let mut diverged = with_own(20, 7);
         assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
         assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_no_reason_for_another() {
+    fn digest_entry_triggers_no_further_digest() {
         let mut divergence = DivergenceDetector::new(1);
         divergence.record_own(Index(5), Some(7));
         let mut entry = Entry::new(
@@ -149,12 +149,12 @@ mod tests {
         );
         entry.index = Index(6);
         divergence.record_report(&entry, &voters(&[1])).unwrap();
-        assert!(!divergence.is_due(Index(6)), "else a cluster at rest would write for ever");
+        assert!(!divergence.is_due(Index(6)), "an idle cluster would write digests forever");
         assert!(divergence.is_due(Index(7)));
     }
 
     #[test]
-    fn only_so_many_are_remembered() {
+    fn digests_many_indexes_stay_bounded() {
         let mut divergence = DivergenceDetector::new(1);
         for index in 1..1000 {
             divergence.record_own(Index(index), Some(1));

@@ -212,7 +212,7 @@ impl<S: StateMachine> Applier<S> {
         if responded == entry.count {
             return Ok(());
         }
-        let cause = format!("the state machine gave {responded} answers to {} commands", entry.count);
+        let cause = format!("the state machine gave {responded} responses to {} commands", entry.count);
         Err(failed(reached.get(), &cause))
     }
 
@@ -241,7 +241,7 @@ impl<S: StateMachine> Applier<S> {
             let command = decoded(command)?;
             machine.apply_batch(std::iter::once(Ok((at, command))), |response| given = Some(response))
         })?;
-        given.ok_or_else(|| Failure("the state machine gave no answer".to_owned()))
+        given.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
     }
 
     /// Applies a session request. A command is applied once, and every retry gets the same response.
@@ -362,9 +362,9 @@ impl<S: StateMachine> Applier<S> {
 }
 
 const NO_SESSIONS: &str =
-    "this state machine keeps its state itself, and the answers of sessions could not be kept with it";
+    "this state machine persists its own state, which cannot include the cached responses of sessions";
 const ACKNOWLEDGED: &str =
-    "the client has acknowledged this command already, and no longer waits for its answer";
+    "the client has acknowledged this command already, and no longer waits for its response";
 
 /// Part of tokio's panic message for code that blocks on a runtime thread.
 const TOKIO_BLOCKING_PANIC: &str = "from within a runtime";
@@ -388,7 +388,7 @@ fn decoded<C: Payload>(command: Bytes) -> Result<C, Failure> {
 
 fn failed(at: ApplyContext, cause: &str) -> Failure {
     Failure(format!(
-        "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can carry this out",
+        "entry {} command {} could not be applied: {cause}; the node stops here at every start, until its state machine can apply the command",
         at.index, at.offset
     ))
 }

@@ -102,7 +102,8 @@ pub(crate) enum Lookup {
     Unknown,
 }
 
-const BEYOND_WINDOW: &str = "the command's number is too far beyond the session's oldest unanswered one";
+const BEYOND_WINDOW: &str =
+    "the command's number is too far beyond the session's oldest unacknowledged command";
 
 impl Sessions {
     pub(crate) const fn new(limits: &'static Limits) -> Self {
@@ -172,7 +173,7 @@ impl Sessions {
         let Some(session) = self.table.get_mut(&id) else { return };
         self.responses_bytes += cached.cost_bytes();
         let before = Arc::make_mut(session).responses.insert(sequence, cached);
-        assert!(before.is_none(), "a command is carried out once in its session");
+        assert!(before.is_none(), "a command is applied once in its session");
     }
 
     /// Removes the sessions whose idle timeout has passed.

@@ -53,7 +53,7 @@ fn written<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
 }
 
 #[test]
-fn log_time_is_a_running_maximum_and_survives_a_snapshot() {
+fn log_time_older_entries_and_restore_keeps_maximum() {
     let mut one = applier();
     let mut responses = Vec::new();
     one.apply(&entry(1, 50, &[1, 2]), |reply| responses.push(reply)).unwrap();
@@ -69,7 +69,7 @@ fn log_time_is_a_running_maximum_and_survives_a_snapshot() {
 }
 
 #[test]
-fn a_panic_or_an_undecodable_command_fails_and_is_not_skipped() {
+fn apply_panic_or_undecodable_command_fails() {
     let mut applier = applier();
     let failure = applier.apply(&entry(1, 0, &[1, 13]), drop).unwrap_err();
     assert!(failure.0.contains("entry 1 command 1"), "{failure}");
@@ -86,7 +86,7 @@ fn a_panic_or_an_undecodable_command_fails_and_is_not_skipped() {
 
 /// Entry 3 after entry 1 is a gap, and entry 1 again is a duplicate. Both are rejected, and entry 2 is still applied.
 #[test]
-fn an_entry_that_does_not_follow_is_refused_and_changes_nothing() {
+fn apply_gap_or_duplicate_fails_without_effect() {
     let mut applier = applier();
     applier.apply(&entry(1, 0, &[1]), drop).unwrap();
     for index in [3, 1] {
@@ -114,14 +114,14 @@ fn replies<S: StateMachine>(applier: &mut Applier<S>, entry: &Entry) -> Vec<Resu
     applier
         .apply(entry, |reply| match reply {
             Reply::Session(reply) => replies.push(reply),
-            Reply::Answer(_) => panic!("an answer outside a session"),
+            Reply::Answer(_) => panic!("a response outside a session"),
         })
         .unwrap();
     replies
 }
 
 #[test]
-fn a_repeated_command_is_answered_the_same_bytes_also_out_of_a_snapshot_and_never_carried_out_again() {
+fn session_retry_after_restore_returns_cached_response() {
     let mut one = applier();
     let opened = replies(&mut one, &in_session(1, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
     let session = SessionId { index: Index(1), offset: 0 };
@@ -142,7 +142,7 @@ fn a_repeated_command_is_answered_the_same_bytes_also_out_of_a_snapshot_and_neve
 
     let late = in_session(4, 131, &twice[..1]);
     assert_eq!(replies(&mut one, &late), [Err(Error::SessionExpired { session })]);
-    assert_eq!(one.machine().0, 12, "never a silent second time");
+    assert_eq!(one.machine().0, 12, "the command is not applied again");
 }
 
 /// A balance. A command withdraws its amount, or returns an error if the balance is too low. Command 0 refills the balance.
@@ -167,7 +167,7 @@ impl StateMachine for Balance {
 
 /// An error response is cached like any other response. The retry would succeed by now, but it is not applied.
 #[test]
-fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_never_carried_out_again() {
+fn session_retry_of_error_response_returns_cached_error() {
     let balance = || Applier::new(Balance::default(), voters(&[1]));
     let mut one = balance();
     replies(&mut one, &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
@@ -188,7 +188,7 @@ fn a_command_that_was_answered_with_an_error_is_answered_the_same_error_and_neve
 }
 
 #[test]
-fn a_snapshot_from_before_there_were_sessions_is_understood() {
+fn restore_format_without_sessions_succeeds() {
     let mut bytes = [1_u64.to_le_bytes(), 77_u64.to_le_bytes()].concat();
     bytes.extend_from_slice(&[12, 0]);
     let mut applier = applier();
@@ -248,7 +248,7 @@ impl StateMachine for Persistent {
 }
 
 #[test]
-fn what_a_state_machine_keeps_itself_is_not_applied_again() {
+fn apply_persisted_entries_are_skipped() {
     let kept = Persistent { upto: Index(2), sum: 3, ..Persistent::default() };
     let mut applier = Applier::new(kept, voters(&[1]));
     let mut responses = Vec::new();
@@ -264,7 +264,7 @@ fn what_a_state_machine_keeps_itself_is_not_applied_again() {
 }
 
 #[test]
-fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
+fn restore_already_persisted_index_keeps_state() {
     let mut writer = Applier::new(Persistent::default(), voters(&[1]));
     (1..=3).for_each(|index| writer.apply(&entry(index, 0, &[index]), drop).unwrap());
     let (mark, bytes) = written(&writer);
@@ -277,15 +277,15 @@ fn a_snapshot_of_what_a_state_machine_keeps_itself_is_not_restored() {
 }
 
 #[test]
-fn a_state_machine_that_gives_fewer_answers_than_commands_fails() {
+fn apply_missing_responses_fails() {
     let kept = Persistent { omits_responses: true, ..Persistent::default() };
     let mut applier = Applier::new(kept, voters(&[1]));
     let failure = applier.apply(&entry(1, 0, &[1, 2]), drop).unwrap_err();
-    assert!(failure.0.contains("0 answers to 2 commands"), "{failure}");
+    assert!(failure.0.contains("0 responses to 2 commands"), "{failure}");
 }
 
 #[test]
-fn an_ended_session_is_in_no_snapshot_though_no_client_used_any_since() {
+fn snapshot_expired_session_is_omitted() {
     let mut applier = applier();
     applier.apply(&entry(1, 10, &[1]), drop).unwrap();
     let without = written(&applier).1.len();

@@ -86,8 +86,7 @@ fn write_while_reading(state: impl Snapshot, verifier: Verifier, out: &mut dyn W
         verifier.read(&mut from)
     };
     thread::scope(|scope| {
-        let reading =
-            thread::Builder::new().name("quorate-proofread".to_owned()).spawn_scoped(scope, read)?;
+        let reading = thread::Builder::new().name("quorate-verify".to_owned()).spawn_scoped(scope, read)?;
         let mut tee = ChannelTee { out, chunks: Some(chunks), chunk: Vec::new() };
         let written = state.write_to(&mut tee);
         tee.send();

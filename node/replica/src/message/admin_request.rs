@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn wishes_become_memberships() {
+    fn apply_each_request_yields_expected_membership() {
         let now = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
         let (node, address) = (NodeId(4), "d".to_owned());
         let made = |request: AdminRequest| request.apply(&now).map(Option::unwrap);
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn no_node_takes_the_address_of_another() {
+    fn apply_duplicate_address_is_rejected() {
         let now = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
         let refused = |request: AdminRequest| request.apply(&now).unwrap_err();
         let added = refused(AdminRequest::AddLearner { node: NodeId(4), address: "b".to_owned() });
@@ -319,7 +319,7 @@ mod tests {
 
     /// Until the demotion is committed, no member may count the promises of the damaged store or the messages of the new store.
     #[test]
-    fn a_voter_on_another_disk_loses_its_vote_before_that_disk_is_its_own() {
+    fn readmit_voter_demotes_before_recording_new_store() {
         let (node, old, new) = (NodeId(2), StoreId(7), StoreId(8));
         let readmitted = |members: &Membership| {
             AdminRequest::Readmit { node, lost: old, store: new }.apply(members).unwrap().unwrap()
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn every_admin_request_comes_back_and_nothing_else_does() {
+    fn encoding_round_trips_and_rejects_truncation() {
         let node = NodeId(1 << 40);
         let admin_requests = [
             AdminRequest::AddLearner { node, address: "host:1".to_owned() },

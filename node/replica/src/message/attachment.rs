@@ -122,7 +122,7 @@ mod tests {
 
     /// See "Entries" in `docs/wire-format.md`.
     #[test]
-    fn several_entries_go_as_the_runs_that_a_log_has() {
+    fn of_many_entries_encodes_log_runs() {
         let entries = [entry(1, 1), entry(2, 1), entry(3, 1), entry(4, 2), entry(5, 2)];
         let sent = Attachment::of_many(entries.iter(), &mut BytesMut::new());
         assert_eq!(read(sent.clone()).as_deref(), Ok(&entries[..]));

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hello_has_the_documented_bytes_and_no_prefix_is_a_hello() {
+    fn hello_encoding_matches_spec_and_rejects_truncation() {
         let initial = InitialState { index: Index(9), content: [2; 16], stored: [3; 16] };
         let origin = Origin { id: ClusterId([1; 16]), initial: None };
         let hello = Hello { origin: Some(origin), initial: Some(initial), is_empty: false, is_ready: true };

@@ -90,7 +90,7 @@ impl Message for NoMessage {
     }
 
     fn decode(_: Bytes) -> Result<Self, MessageError> {
-        Err(MessageError("it is the engine's"))
+        Err(MessageError("an engine message was not expected"))
     }
 }
 
@@ -264,7 +264,7 @@ impl<M: Message> PeerMessage<M> {
             message @ (Self::Engine(_) | Self::Forward { .. }) => {
                 Ok((store, message, Attachment::behind(header, body)))
             }
-            _ => Err(MessageError("no entries go with it")),
+            _ => Err(MessageError("this kind of message has no entries")),
         }
     }
 

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn hard_state_with_an_origin_has_the_documented_bytes() {
+    fn hard_state_with_origin_matches_documented_bytes() {
         let origin = Origin { initial: None, ..ORIGIN };
         assert_eq!(
             wrap(&origin, Some(&"vote".into())),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn hard_state_cut_short_is_an_error() {
+    fn recover_truncated_hard_state_fails() {
         let whole = wrap(&ORIGIN, None);
         for len in MAGIC.len()..whole.len() {
             let mut summary = LogSummary::default();

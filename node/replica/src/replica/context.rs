@@ -136,7 +136,7 @@ impl Context {
     }
 
     /// Logs a warning for the operator, and keeps it for the node's status.
-    #[allow(clippy::needless_pass_by_value, reason = "nearly all callers have just made it")]
+    #[allow(clippy::needless_pass_by_value, reason = "nearly all callers pass a new string")]
     pub(crate) fn warn(&mut self, warning: String) {
         self.warnings.now = self.now;
         self.warnings.warn(self.identity.node, &warning);
@@ -174,7 +174,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_node_remembers_that_it_led() {
+    fn has_led_after_losing_leadership_stays_true() {
         let (mut cx, of_node_1) = (context(2), |term| Generation::new(term, NodeId(1)));
         cx.set_engine_status(led_by(1, 3));
         assert!(cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));

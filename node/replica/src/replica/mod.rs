@@ -146,7 +146,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         (self.cx.now, self.cx.wall) = (now, wall);
         debug_assert!(
             !self.members.is_steady() || self.members.have_no_work(self.engine.membership(), &self.cx),
-            "members that count as steady are so"
+            "steady members have no work"
         );
         self.maintain_members(Self::continue_bootstrap);
         if now >= self.tick_at() {

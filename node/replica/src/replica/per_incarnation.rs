@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_latest_incarnations_of_a_node_are_remembered() {
+    fn many_incarnations_evict_least_recently_used() {
         let mut values = PerIncarnation::<u64>::default();
         for incarnation in 1..=1000 {
             *values.of(NodeId(1), Incarnation(incarnation), &no_members()) = incarnation;
@@ -74,12 +74,12 @@ mod tests {
         assert_eq!(
             *values.of(NodeId(1), Incarnation(oldest + 1), &no_members()),
             0,
-            "it was heard of longest ago"
+            "it was the least recently used"
         );
     }
 
     #[test]
-    fn nodes_that_are_members_no_longer_are_forgotten_when_there_are_many() {
+    fn many_nodes_evict_only_non_members() {
         let members = Membership::of_voters([NodeId(1), NodeId(2)]).unwrap();
         let mut values = PerIncarnation::<u64>::default();
         *values.of(NodeId(1), Incarnation(1), &members) = 1;

@@ -54,9 +54,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn handle_forwarded_proposal(&mut self, generation: Generation, from: NodeId, entry: Entry) {
         let proposal = entry.proposal;
         if proposal.node != from || !is_valid_proposal(&entry) {
-            return self
-                .cx
-                .warn(format!("node {from} forwarded what is no proposal of its own; it was dropped"));
+            return self.cx.warn(format!("node {from} forwarded an invalid proposal; it was dropped"));
         }
         let members = self.engine.membership();
         if !self.requests.forwarding.is_new(proposal, members) {

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_note_that_is_repeated_is_kept_once_and_logged_once_in_a_while() {
+    fn repeated_warning_is_kept_once_and_logged_once_per_window() {
         let mut warnings = Warnings::default();
         assert_eq!(warnings.keep("the log was cut at byte 7"), Some(0));
         for again in 0..100 {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_failure_outlasts_other_notes() {
+    fn snapshot_failure_outlasts_other_warnings() {
         let mut warnings = Warnings::default();
         warnings.keep(SNAPSHOT_FAILED);
         (0..100).for_each(|node| _ = warnings.keep(&format!("node {node} was refused")));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_of_one_kind_push_out_no_others() {
+    fn frequent_warnings_evict_only_their_own_kind() {
         let mut warnings = Warnings::default();
         warnings.keep("the log was cut at byte 7");
         let logged = (0..1000).filter(|at| warnings.keep(&format!("a damaged entry {at}")).is_some()).count();

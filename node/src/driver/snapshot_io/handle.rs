@@ -76,7 +76,7 @@ mod tests {
     use replica::ChunkRead;
 
     #[test]
-    fn a_snapshot_is_closed_once_its_transfer_has_ended() {
+    fn snapshot_after_transfer_ends_is_closed_once() {
         let (sender, mut taken) = unbounded();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));

@@ -73,7 +73,7 @@ impl Model {
             assert_eq!(
                 records_of(&self.links[to].followed),
                 of_sender,
-                "a pulse vouches only for what its sender had listed"
+                "a host heartbeat confirms only the records that its sender had"
             );
         }
         self.execute(to, actions);
@@ -174,14 +174,14 @@ fn search(start: Model, steps: usize) -> usize {
             assert_eq!(
                 records_of(&model.links[1].followed),
                 model.notified,
-                "the replicas are told of every change"
+                "the replicas are notified of every change"
             );
             model.clone().settle();
             let mut cut = model.clone();
             cut.advance(TIMEOUT);
             assert!(
                 cut.links[1].state == LinkState::TimedOut && cut.links[0].echoed_at.is_none(),
-                "silence is noticed"
+                "the link times out"
             );
         }
     }
@@ -202,18 +202,18 @@ fn during_resync() -> Model {
 }
 
 #[test]
-fn whatever_happens_to_signals_the_hosts_agree_again_within_a_few_pulses() {
+fn link_any_fault_sequence_converges() {
     assert!(search(Model::new(), 4) > 1_000 && search(during_resync(), 3) > 1_000);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn the_same_after_more_steps() {
+fn link_longer_fault_sequences_converge() {
     println!("{} and {} states", search(Model::new(), 6), search(during_resync(), 4));
 }
 
 #[test]
-fn pulses_that_do_not_vouch_are_doubted_before_any_election() {
+fn mismatched_digests_unconfirm_link_before_election_timeout() {
     let mut model = Model::new();
     model.links[0].withdraw(GroupId(1));
     for _ in 0..5 {

@@ -48,7 +48,7 @@ impl Recorder for Touches {
 }
 
 #[test]
-fn a_count_is_touched_though_nothing_happens_for_a_week() {
+fn idle_counter_is_touched_for_a_week() {
     let recorder = Touches::default();
     with_local_recorder(&recorder, || {
         let mut metrics = Metrics::new(&identity(), None);

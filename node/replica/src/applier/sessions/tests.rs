@@ -126,7 +126,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn sessions_do_as_the_naive_model_and_carry_nothing_out_twice(steps in prop::collection::vec(step(), 1..120)) {
+    fn sessions_random_operations_match_model_and_apply_once(steps in prop::collection::vec(step(), 1..120)) {
         let (mut sessions, mut naive) = (Sessions::new(LIMITS), Naive::default());
         let (mut now, mut opened, mut applied) = (1_000, 0, BTreeSet::new());
         for (count, step) in steps.into_iter().enumerate() {
@@ -156,7 +156,7 @@ proptest! {
                 Step::SnapshotAndRestore => {
                     let bytes = stored(&sessions);
                     sessions = Sessions::restore(LIMITS, &mut &bytes[..]).unwrap();
-                    prop_assert_eq!(stored(&sessions), bytes, "the answers remembered are the same bytes");
+                    prop_assert_eq!(stored(&sessions), bytes, "the cached responses are the same bytes");
                 }
             }
             let markers = LIMITS.window as usize * RESPONSE_OVERHEAD_BYTES;
@@ -168,7 +168,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_sessions_in_a_snapshot_are_refused_and_never_panic(at in 0..200_usize, byte in any::<u8>()) {
+    fn restore_damaged_sessions_fails_without_panic(at in 0..200_usize, byte in any::<u8>()) {
         let mut sessions = Sessions::new(LIMITS);
         sessions.open(id(0), 50, LogTime(0));
         sessions.receive(id(0), 0, 0, LogTime(0));
@@ -182,7 +182,7 @@ proptest! {
 }
 
 #[test]
-fn a_session_lives_as_long_as_it_is_used_and_ends_by_log_time() {
+fn session_in_use_lives_and_idle_expires_by_log_time() {
     let mut sessions = Sessions::new(LIMITS);
     sessions.open(id(0), 50, LogTime(0));
     for sequence in 1..=10 {

@@ -56,7 +56,7 @@ fn agreeing(index: u64, machine: u32) -> Entry {
 }
 
 #[test]
-fn a_version_is_in_force_from_the_next_entry_on_and_behind_a_snapshot() {
+fn agreed_version_applies_from_next_entry_and_after_restore() {
     let mut one = applier(1);
     one.apply(&adding(1, 5), drop).unwrap();
     assert_eq!(written(&one).1[..8], 2_u64.to_le_bytes(), "a member of the first release reads it");
@@ -71,7 +71,7 @@ fn a_version_is_in_force_from_the_next_entry_on_and_behind_a_snapshot() {
 }
 
 #[test]
-fn a_member_that_is_too_old_is_refused_before_anything_that_it_cannot_read() {
+fn agreed_version_unsupported_fails_apply_and_restore() {
     let mut old = applier(1);
     let failure = old.apply(&agreeing(1, 2), drop).unwrap_err();
     let words = "as entry 1 says, and this node runs version 1; start it with version 2 or a later one";
@@ -118,7 +118,7 @@ impl StateMachine for RejectsSeven {
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_read_back_is_given_up_while_it_is_written() {
+fn verify_any_size_unreadable_snapshot_fails_write() {
     let mut applier = Applier::new(RejectsSeven::default(), voters(&[1]));
     for (index, add, reads) in [(1, 6, true), (2, 7, false)] {
         applier.apply(&adding(index, add), drop).unwrap();

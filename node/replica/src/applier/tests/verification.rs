@@ -31,7 +31,7 @@ impl StateMachine for Unreadable {
 }
 
 #[test]
-fn snapshot_without_the_option_is_read_back_up_to_the_limit() {
+fn snapshot_by_default_is_verified_up_to_size_limit() {
     let write = |bytes| {
         let point = Applier::new(Unreadable(bytes), Membership::default()).snapshot().unwrap();
         point.write_to(&mut std::io::sink())

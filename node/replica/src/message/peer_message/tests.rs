@@ -160,7 +160,7 @@ const ADMIN: &str = "08 0700000000000000 0200000000000000 0800000000000000 04000
 
 /// A failure means that old and new builds are incompatible. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
 #[test]
-fn the_bytes_of_protocol_version_1() {
+fn encoding_protocol_version_1_matches_golden_bytes() {
     assert_eq!(PROTOCOL_VERSION, 1, "the bytes above are those of version 1");
     for (message, golden) in golden() {
         let golden = match &message {
@@ -196,7 +196,7 @@ fn opened(head: Bytes) -> Result<(StoreId, PeerMessage<TestMessage>), MessageErr
 
 /// Release 0.1.0 treats a clock query as a lease read, and rejects it.
 #[test]
-fn who_knows_nothing_of_clocks_says_so() {
+fn clock_query_answered_as_read_decodes_as_empty_reading() {
     let (incarnation, asked) = (Incarnation(8), Time(3));
     let taken_for_a_read: ReadId = ReadId(3 | 1 << 63);
     let response = PeerMessage::<TestMessage>::ReadAnswer { incarnation, id: taken_for_a_read, index: None };
@@ -206,7 +206,7 @@ fn who_knows_nothing_of_clocks_says_so() {
 }
 
 #[test]
-fn an_entry_that_goes_alone_is_sent_as_it_is_in_memory() {
+fn seal_single_entry_does_not_copy_body() {
     let body = Bytes::from_static(b"a command");
     let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime(9), body.clone());
     entry.index = Index(5);
@@ -230,11 +230,14 @@ fn an_entry_that_goes_alone_is_sent_as_it_is_in_memory() {
     assert!(short.entries(&mut Vec::new()).is_err());
     let chunk = PeerMessage::<TestMessage>::ChunkTaken { index: Index(1), offset: 1 };
     let frame = chunk.seal(STORE, Attachment::of(&entry), &mut BytesMut::new());
-    assert_eq!(PeerMessage::<TestMessage>::open(frame), Err(MessageError("no entries go with it")));
+    assert_eq!(
+        PeerMessage::<TestMessage>::open(frame),
+        Err(MessageError("this kind of message has no entries"))
+    );
 }
 
 #[test]
-fn no_part_of_a_message_is_that_message() {
+fn open_truncated_head_never_yields_original_message() {
     for (message, _) in golden() {
         let head = sealed(&message);
         for cut in 0..head.len() {
@@ -247,7 +250,7 @@ fn no_part_of_a_message_is_that_message() {
 
 /// No corrupted byte causes a panic, or a message that is much larger than its frame.
 #[test]
-fn every_damaged_byte_is_an_error_or_another_message() {
+fn open_corrupted_byte_yields_error_or_bounded_message() {
     for (message, _) in golden() {
         let head = sealed(&message);
         for at in 0..head.len() {
@@ -264,7 +267,7 @@ fn every_damaged_byte_is_an_error_or_another_message() {
 }
 
 #[test]
-fn no_bytes_panic() {
+fn open_arbitrary_bytes_never_panics() {
     for kind in 0..=255_u8 {
         for len in 0..64 {
             let mut bytes = vec![0xff; len];

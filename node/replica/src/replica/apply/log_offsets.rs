@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_it_tells_is_as_exact_as_its_points_are_near_to_each_other() {
+    fn back_from_sampled_offsets_is_accurate_to_sample_distance() {
         let mut offsets = LogOffsets::new(50, 1000);
         (1..=500).for_each(|entry| offsets.record(Index(entry), entry * 10));
         assert_eq!(offsets.points.len(), 21);

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_sent_the_end_of_the_log_is_behind_no_more() {
+    fn member_sent_end_of_log_stops_lagging() {
         let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
         retention.expect(now, PEER, Index(10));
         retention.sent(now, &sent(10, 14), Index(20));
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_and_goes_out_beside_what_is_lacking_says_nothing_of_it() {
+    fn sent_entries_beyond_hole_do_not_advance_member() {
         let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
         retention.expect(now, PEER, Index(10));
         retention.sent(now, &sent(20, 20), Index(20));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_sent_nothing_for_long_is_forgotten() {
+    fn member_without_sends_expires() {
         let mut retention = LogRetention::new(TIMEOUT);
         retention.expect(Time::ZERO, PEER, Index(10));
         assert_eq!(retention.needed(Time::ZERO + TIMEOUT / 2), Index(10));

@@ -28,7 +28,7 @@ impl Apply {
         let reason = if !is_member || upto == Index::ZERO {
             NOTHING_YET
         } else if self.waiters.0.len() >= REQUESTS_MAX {
-            "too many wait for a snapshot already; ask again later"
+            "too many snapshot requests are pending; ask again later"
         } else {
             return self.waiters.0.push((ticket, upto));
         };
@@ -64,7 +64,7 @@ mod tests {
     use crate::replica::context::tests::context;
 
     #[test]
-    fn a_request_is_answered_once_a_snapshot_covers_what_was_applied_before_it() {
+    fn snapshot_request_completes_once_snapshot_covers_it() {
         let mut cx = context(2);
         let mut apply = Apply::recover(&cx.config, Index::ZERO);
         apply.take_snapshot(1, true, &mut cx);

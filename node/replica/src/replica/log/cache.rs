@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_the_newest_within_its_budget_and_what_is_not_durable_beyond_it() {
+    fn shrink_over_budget_evicts_only_oldest_durable_entries() {
         let mut cache = Cache::new(3 * (HEADER_BYTES + 10));
         (1..=6).for_each(|index| cache.put(entry(index, vec![0; 10])));
         cache.shrink(Index(2));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_overwrites_truncation_and_compaction() {
+    fn cache_holes_overwrites_and_truncation_keep_contents_correct() {
         let mut cache = Cache::new(1 << 20);
         [5, 7, 9, 7].into_iter().for_each(|index| cache.put(entry(index, vec![0; 10])));
         assert_eq!(held(&cache), [5, 7, 9]);

@@ -73,7 +73,7 @@ mod tests {
     use crate::replica::context::tests::context;
 
     #[test]
-    fn a_leader_offers_leadership_from_time_to_time_while_its_disk_is_full() {
+    fn leader_with_full_disk_retries_transfer_periodically() {
         let (mut leader, mut space) = (context(1), DiskSpaceMonitor::new());
         assert!(!space.is_transfer_due(&leader));
         space.set_disk_space(DiskSpace::Scarce, &mut leader);

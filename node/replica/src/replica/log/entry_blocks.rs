@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_encoded_once_is_void_when_an_entry_in_it_is_replaced() {
+    fn cached_block_after_overwrite_or_truncation_is_discarded() {
         let (mut blocks, mut cache) = (EntryBlocks::default(), Cache::new(1 << 20));
         [entry(1, "a"), entry(2, "b")].into_iter().for_each(|entry| cache.put(entry));
         assert_eq!(shipped(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "b")]);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_waits_and_the_first_always_goes() {
+    fn fill_over_byte_limit_sends_at_least_first_entry() {
         let (mut cache, entries) = (Cache::new(1 << 20), [entry(1, "aa"), entry(2, "b")]);
         let both = entries.iter().map(Attachment::encoded_len_max).sum::<usize>();
         entries.into_iter().for_each(|entry| cache.put(entry));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_from_disk_before_a_truncation_is_void() {
+    fn loaded_entries_after_truncation_are_discarded() {
         let (mut blocks, cache) = (EntryBlocks::default(), Cache::new(1 << 20));
         let range = EntryRange { first: Index(1), last: Index(1), bytes_max: 1 << 20 };
         let load = blocks.fill(NodeId(2), range, &cache).unwrap_err().expect("it is on disk only");

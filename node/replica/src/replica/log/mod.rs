@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_committed_counts_as_durable_once_it_is_on_this_disk() {
+    fn durable_commit_waits_for_local_write() {
         let mut log = LogState::new(&NodeConfig::default(), Index::ZERO, Index::ZERO);
         let mut effects = Effects::<()>::new();
         for index in [1, 2] {

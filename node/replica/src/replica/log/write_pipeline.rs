@@ -62,7 +62,7 @@ impl<M> WritePipeline<M> {
 
     /// Appends a batch to the queued write.
     pub fn queue(&mut self, seq: WriteSeq, batch: Batch) {
-        assert!(seq > self.queued_seq, "writes are numbered upwards");
+        assert!(seq > self.queued_seq, "write sequence numbers increase");
         self.queued_bytes += batch.entry_bytes();
         self.queued.merge(batch);
         self.queued_seq = seq;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_gets_a_few_writes_ahead_and_then_all_that_queued_at_once() {
+    fn writes_beyond_in_flight_limit_are_merged() {
         let mut writes = WritePipeline::<()>::default();
         (1..=3).for_each(|seq| writes.queue(WriteSeq(seq), batch(seq)));
         let (seq, first) = writes.next_write().unwrap();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_large_write_the_log_gets_none() {
+    fn write_after_large_write_waits_for_durability() {
         let mut writes = WritePipeline::<()>::default();
         writes.queue(WriteSeq(1), put(IN_FLIGHT_BYTES_MAX));
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(1));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_behind_until_it_has_taken_what_is_queued_and_held() {
+    fn is_behind_large_backlog_clears_after_catch_up() {
         let mut writes = WritePipeline::default();
         writes.queue(WriteSeq(1), put(IN_FLIGHT_BYTES_MAX));
         assert!(writes.next_write().is_some());
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_waits_for_a_hint() {
+    fn hint_write_counts_as_durable_at_once() {
         let mut writes = WritePipeline::<()>::default();
         writes.queue(WriteSeq(1), [Op::Watermark(Index(1))].into_iter().collect());
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(1));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hint_says_nothing_of_the_writes_before_it() {
+    fn hint_write_waits_for_earlier_writes() {
         let mut writes = WritePipeline::<()>::default();
         writes.queue(WriteSeq(1), batch(1));
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(1));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_undurable_entry_is_the_lowest_of_all_writes_under_way() {
+    fn first_undurable_overlapping_writes_returns_lowest_index() {
         let mut writes = WritePipeline::<()>::default();
         for (seq, index) in [(1, 5), (2, 6), (3, 4), (4, 5)] {
             writes.put(WriteSeq(seq), Index(index));

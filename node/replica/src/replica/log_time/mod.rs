@@ -179,7 +179,7 @@ impl LogClock {
                 let (seconds, where_to) = (off.as_secs(), if ahead_ms > 0 { "ahead of" } else { "behind" });
                 cx.warn(format!(
                     "this node's wall clock is {seconds} s {where_to} those of the other members; set it right, \
-                     and see that it is kept so (NTP). The log goes by theirs"
+                     and see that it is kept so (NTP). Log time follows the other members' clocks"
                 ));
                 self.skew = Some(Skew::default());
             }

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn an_admin_request_runs_once_and_its_result_can_be_asked_for_again() {
+    fn duplicate_request_returns_cached_outcome() {
         let mut dedup = AdminDedup::default();
         assert_eq!(take(&mut dedup, 2), RequestState::New);
         assert_eq!(take(&mut dedup, 2), RequestState::InProgress);
@@ -102,14 +102,14 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_ends_are_forgotten_and_nothing_forgotten_is_taken_again() {
+    fn evicted_request_is_never_accepted_again() {
         let mut dedup = AdminDedup::default();
         assert_eq!(take(&mut dedup, 1), RequestState::New);
         for sequence in 2..=CACHED_MAX as u64 + 2 {
             take(&mut dedup, sequence);
             dedup.ended(request(sequence), AdminOutcome::NotTaken, &Membership::default());
         }
-        assert_eq!(take(&mut dedup, 1), RequestState::InProgress, "the oldest of all, but under way");
+        assert_eq!(take(&mut dedup, 1), RequestState::InProgress, "the oldest request is still in progress");
         for evicted_upto in [2, 3] {
             assert_eq!(take(&mut dedup, evicted_upto), RequestState::Ended(AdminOutcome::Unknown));
         }

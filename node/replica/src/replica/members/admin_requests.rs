@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_did_not_take_effect_is_retried_under_a_new_id() {
+    fn request_not_taken_is_retried_under_new_id() {
         let (mut requests, sequence, mut cx) = forwarded();
         requests.ended(sequence, AdminOutcome::NotTaken, &mut cx);
         assert!(requests.run(&Membership::default(), None, &mut cx).is_empty(), "after a backoff");
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_was_handed_over_ends_unknown_without_a_leader() {
+    fn forwarded_request_without_leader_has_unknown_outcome() {
         let (mut requests, _, mut cx) = forwarded();
         cx.engine_status.leader = None;
         requests.run(&Membership::default(), None, &mut cx);

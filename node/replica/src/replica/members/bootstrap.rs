@@ -164,7 +164,7 @@ impl<O: Clone> Bootstrap<O> {
         if self.is_ready {
             let unready = names(&self.waits_for());
             return format!(
-                "the cluster is not bootstrapped yet: the initial members {unready} have not heard from all others; their status says which \
+                "the cluster is not bootstrapped yet: the initial members {unready} have no response from all others; their status says which \
                 members they wait for"
             );
         }
@@ -180,7 +180,7 @@ impl<O: Clone> Bootstrap<O> {
         }
         if let Some(other) = self.bootstrapped_by.or_else(|| self.ready_member()) {
             return format!(
-                "node {other} has heard from all its initial members, and {missing} not answered this node, which was given the \
+                "node {other} has a response from all its initial members, and {missing} not answered this node, which was given the \
                 members {given}: if the others were given another list, start this node with theirs; else start {them}"
             );
         }

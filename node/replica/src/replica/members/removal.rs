@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_committed_membership_without_it_removes_a_member_and_one_with_it_takes_it_back() {
+    fn committed_membership_removes_and_readds_node() {
         let mut detector = third();
         detector.learn(Time(1), Index(20), voters(&[1, 2]));
         assert_eq!(detector.removed, Some((Removal { at: Index(20), told_by: None }, Time(1))));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_at_a_place_in_the_log_is_a_member_up_to_there() {
+    fn removal_with_effective_index_applies_at_that_index() {
         let mut detector = third();
         let with_effect_from = voters(&[1, 2]).with_effect_from([1, 2, 3].map(NodeId), Index(24));
         detector.learn(Time(1), Index(20), with_effect_from.expect("a few members"));
@@ -251,14 +251,14 @@ mod tests {
     }
 
     #[test]
-    fn who_was_never_a_member_was_not_removed() {
+    fn node_never_member_is_not_removed() {
         let mut detector = RemovalDetector::new(NodeId(4), Index(0), Membership::default(), false);
         detector.learn(Time(1), Index(10), voters(&[1, 2, 3]));
         assert_eq!(detector.removed, None, "it is on its way to the entry that adds it");
     }
 
     #[test]
-    fn an_initial_member_with_a_new_disk_was_not_removed() {
+    fn initial_member_with_new_store_is_not_removed() {
         let mut detector = third();
         detector.begin(Membership::default());
         detector.learn(Time(1), Index(10), voters(&[1, 2]));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_to_have_its_vote_back_asks_for_it_now_and_then() {
+    fn returning_learner_requests_promotion_periodically() {
         let every = Duration::from_nanos(10);
         let mut detector = third();
         assert!(!detector.is_promotion_due(Time(1), every), "it has its vote");
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_has_caught_up_can_report_a_removal() {
+    fn removal_report_from_lagging_or_unknown_node_is_ignored() {
         let mut detector = third();
         detector.reported_by(Time(1), NodeId(2), Index(9));
         assert_eq!(detector.removed, None, "it has not reached the entry that adds this node");

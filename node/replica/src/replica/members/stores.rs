@@ -207,7 +207,7 @@ mod tests {
     use crate::replica::context::tests::context;
 
     #[test]
-    fn only_the_recorded_disk_speaks_for_a_member_until_the_log_may_record_another() {
+    fn unrecorded_store_is_rejected_until_it_names_later_entry() {
         let (mut cx, peer, [recorded, other]) = (context(2), NodeId(2), [7, 8].map(StoreId));
         let effective =
             Membership::of_voters([1, 2].map(NodeId)).unwrap().with_store(peer, recorded).unwrap();

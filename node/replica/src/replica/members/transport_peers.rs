@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_transport_learns_new_addresses_at_once_and_forgets_removed_members_later() {
+    fn update_sets_addresses_at_once_and_removes_peers_later() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
         let (two, three) = (voters(&[1, 3]), voters(&[1, 2, 3]));
         assert_eq!(update(&mut peers, Time(0), &three, 0), [], "nothing is known of them");
@@ -164,7 +164,7 @@ mod tests {
 
     /// A node with a wiped store was started with the initial members, and is added again. It keeps the peers that it was started with.
     #[test]
-    fn no_peer_is_forgotten_for_want_of_a_membership() {
+    fn update_empty_membership_removes_no_peer() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
         assert_eq!(update(&mut peers, Time(0), &voters(&[1, 2, 3]), 0), []);
         assert_eq!(update(&mut peers, Time(1), &Membership::default(), 0), []);
@@ -173,7 +173,7 @@ mod tests {
 
     /// A member that is added again has a new store. The old store ID must not block its connection.
     #[test]
-    fn the_transport_learns_of_a_new_disk_of_a_member() {
+    fn update_changed_store_is_passed_to_transport() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
         let three = voters(&[1, 2, 3]);
         let known = three.clone().with_store(NodeId(2), StoreId(7)).unwrap();
@@ -188,7 +188,7 @@ mod tests {
 
     /// The other members may have committed a different entry at that index.
     #[test]
-    fn where_the_log_says_that_members_are_counts_until_it_is_known_what_was_chosen() {
+    fn uncommitted_addresses_apply_until_index_is_committed() {
         let at = |address| voters(&[1, 2]).with_address(NodeId(2), address).unwrap();
         let mut summary = LogSummary::default();
         let (proposal, time) = (ProposalId::default(), LogTime::ZERO);

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn age_counts_from_asking_and_only_once_the_index_is_applied() {
+    fn age_counts_from_round_start_once_index_is_applied() {
         let mut freshness = Freshness::default();
         assert_eq!(freshness.age(at(9)), None);
         freshness.learned(Index(5), at(10));
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_to_an_older_question_makes_nothing_younger() {
+    fn late_response_to_older_round_does_not_reduce_age() {
         let mut freshness = Freshness::default();
         freshness.learned(Index(7), at(50));
         freshness.learned(Index(6), at(40));
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_machine_that_hangs_costs_no_memory() {
+    fn stalled_state_machine_keeps_rounds_bounded() {
         let mut freshness = Freshness::default();
         (1..=1000).for_each(|index| freshness.learned(Index(index), at(index)));
         assert_eq!(freshness.ahead.len(), AHEAD_MAX);

@@ -156,7 +156,7 @@ mod tests {
     use crate::replica::requests::queue::QueuedCommand;
 
     #[test]
-    fn an_aborted_proposal_is_retried_once_all_committed_entries_were_looked_through() {
+    fn aborted_proposal_is_retried_after_committed_entries_dispatch() {
         let (cx, [earlier, later]) = (context(2), [1, 2].map(|term| Generation::new(term, NodeId(2))));
         let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.config);
         requests.proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");

@@ -62,14 +62,14 @@ struct PendingBatch<P> {
 }
 
 /// Reason for an unknown outcome: the request timed out.
-pub(crate) const TIMED_OUT: &str = "no answer came before the request's deadline";
+pub(crate) const TIMED_OUT: &str = "no response arrived before the request's deadline";
 /// Reason for an unknown outcome: the leader changed.
 pub(crate) const LEADER_LOST: &str =
-    "the leader it was handed to is gone, and its successor may or may not commit it";
+    "the leader that it was sent to is gone, and its successor may or may not commit it";
 /// Reason for an unknown outcome: a received snapshot may contain the proposal.
 pub(crate) const IN_SNAPSHOT: &str = "the node took over a snapshot that may contain it";
 /// Reason for an unknown outcome: the node stopped.
-pub const NODE_STOPPED: &str = "the node stopped while the request was under way";
+pub const NODE_STOPPED: &str = "the node stopped while the request was in flight";
 
 impl<P> Proposals<P> {
     pub(crate) fn new(identity: Identity, deadline: Duration, entry_bytes_max: usize) -> Self {
@@ -133,7 +133,7 @@ impl<P> Proposals<P> {
     /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known, a later proposal could overtake it.
     pub(crate) fn waits_for_earlier(&mut self, generation: Generation) -> bool {
         let generations = || self.in_flight.values().map(|pending| pending.generation);
-        debug_assert!(generations().all(|it| it >= self.oldest), "the oldest leadership is known");
+        debug_assert!(generations().all(|it| it >= self.oldest), "`oldest` is a lower bound");
         if self.oldest < generation {
             self.oldest = generations().min().unwrap_or(generation);
         }

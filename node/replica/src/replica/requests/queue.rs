@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_room_goes_together_and_a_batch_stays_whole() {
+    fn next_batches_up_to_limit_and_keeps_atomic_batch_whole() {
         let queued = vec![command(6), batch(2, 6), batch(3, 6), command(6)];
         assert_eq!(batches(1000, queued), [(7, 70, vec![0, 1, 2, 3])]);
         let queued = vec![command(6), batch(2, 6), batch(3, 6), command(6)];
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_batch_is_not_copied() {
+    fn next_lone_batch_is_not_copied() {
         let alone = batch(2, 6);
         let QueuedCommand::Batch(_, body) = &alone else { panic!("it is one") };
         let (bytes, at) = (body.clone(), body.as_ptr());
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_room_for_what_is_in_it_and_not_for_all_that_waits() {
+    fn next_long_queue_allocates_only_for_one_entry() {
         let mut queue = Queue::new();
         (0..10_000).for_each(|ticket| queue.push(command(6), ticket, Time::ZERO));
         let first = queue.next(1000).expect("something is queued");
@@ -354,13 +354,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_an_entry_goes_alone() {
+    fn next_oversized_batch_gets_own_entry() {
         let queued = vec![command(6), batch(5, 6), command(6)];
         assert_eq!(batches(20, queued), [(1, 10, vec![0]), (5, 50, vec![1]), (1, 10, vec![2])]);
     }
 
     #[test]
-    fn what_came_in_a_session_has_entries_of_its_own() {
+    fn next_session_request_gets_own_entry() {
         let op = || Box::new(SessionOp::Open { idle_max_ms: 5 });
         let queued = vec![command(6), QueuedCommand::InSession(op(), Bytes::new()), batch(1, 6)];
         let tickets: Vec<_> = batches(1000, queued).into_iter().map(|proposed| proposed.2).collect();

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_share_a_round_and_then_wait_for_the_state_machine() {
+    fn queued_reads_share_round_and_wait_for_apply() {
         let ((mut reads, round), mut ready) = (begun(&["a", "b"]), Vec::new());
         assert_eq!(reads.begin(Time::ZERO, FIRST), None, "both are asked for");
         assert_eq!(reads.ended(Time::ZERO, round, Some(Index(3))), None);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_whose_deadline_never_comes_is_work() {
+    fn read_without_deadline_counts_as_work() {
         for level in [ReadLevel::Linearizable, ReadLevel::Lease, ReadLevel::AtLeast(Index(1))] {
             let mut reads = Reads::new(Duration::MAX, Duration::MAX, Duration::MAX);
             assert!(reads.have_no_work());
@@ -313,10 +313,10 @@ mod tests {
     }
 
     #[test]
-    fn a_round_is_asked_again_once_another_node_leads() {
+    fn round_after_leader_change_is_retried() {
         let (mut reads, lost) = begun(&["a"]);
         reads.retry_stale_rounds(Time::ZERO, FIRST);
-        assert_eq!(reads.begin(Time::ZERO, FIRST), None, "an answer may come");
+        assert_eq!(reads.begin(Time::ZERO, FIRST), None, "a response may arrive");
         reads.retry_stale_rounds(Time::ZERO, SECOND);
         assert!(reads.begin(Time::ZERO, SECOND).is_some_and(|(round, _)| round != lost));
         reads.expire(Time::ZERO + Duration::from_secs(5));

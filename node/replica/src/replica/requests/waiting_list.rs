@@ -18,7 +18,7 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        debug_assert!(self.get_mut(key).is_none(), "a name is given once");
+        debug_assert!(self.get_mut(key).is_none(), "keys are unique");
         if self.is_empty() {
             self.first = Some((key, value));
         } else {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_keeps_the_order_of_names_however_they_come_and_go() {
+    fn random_operations_match_btree_map() {
         let (mut list, mut model, mut prng) = (WaitingList::new(), BTreeMap::new(), Prng(1));
         for _ in 0..10_000 {
             let key = prng.roll() % 6;

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_waited_for_as_long_as_it_gives_signs_of_life() {
+    fn delegation_progress_report_extends_deadline() {
         let (mut delegations, later) = (delegated(), Time::ZERO + TIMEOUT / 2);
         delegations.record_progress(later, PEER, FOLLOWER);
         assert_eq!(delegations.take_overdue(Time::ZERO + TIMEOUT), None, "it has reported since");
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_follower_that_was_asked_ends_its_part() {
+    fn delegation_report_from_other_follower_is_ignored() {
         let mut delegations = delegated();
         assert!(!delegations.end(PEER, NodeId(4)), "another was delegated since");
         delegations.record_progress(Time::ZERO + TIMEOUT / 2, PEER, NodeId(4));

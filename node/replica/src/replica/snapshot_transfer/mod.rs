@@ -68,7 +68,7 @@ impl SnapshotTransfers {
             // This node already has the entries. The acknowledgement ends the transfer.
             cx.send(from, PeerMessage::ChunkTaken { index, offset: total });
         } else if chunk.bytes.is_empty() || chunk.offset >= total {
-            cx.warn(format!("node {from} sent an invalid piece of a snapshot; it was dropped"));
+            cx.warn(format!("node {from} sent an invalid snapshot chunk; it was dropped"));
         } else if let Some(write) = &mut self.origin_write {
             write.waiting = Some(ChunkWrite { from, store, chunk });
         } else {
@@ -196,7 +196,7 @@ mod tests {
     use crate::replica::context::tests::context;
 
     #[test]
-    fn piece_that_arrives_before_the_cluster_id_is_durable_waits() {
+    fn chunk_before_cluster_id_is_durable_waits() {
         let (mut cx, from, store) = (context(1), NodeId(2), StoreId(2));
         let mark =
             SnapshotMark { index: Index(9), generation: Generation::ZERO, membership: Membership::default() };
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_sends_a_snapshot_itself_if_its_follower_cannot() {
+    fn failed_delegation_falls_back_to_leader() {
         let (mut cx, [by, to]) = (context(1), [2, 3].map(NodeId));
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.delegate(to, by, Index(9), &mut cx);

@@ -276,21 +276,21 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_lane_is_sent_each_piece_once() {
+    fn fast_lane_sends_each_chunk_once() {
         assert_eq!(send(Duration::from_millis(10)).0, TOTAL);
         assert_eq!(send(RETRY_AFTER * 9 / 10).0, TOTAL);
     }
 
     /// At a rate limit of 64 KiB per second, a chunk of 1 MiB takes 16 s.
     #[test]
-    fn a_slow_lane_is_sent_few_pieces_twice() {
+    fn slow_lane_resends_few_chunks() {
         let (sent, ended) = send(Duration::from_secs(16));
-        assert!(sent <= TOTAL + 6, "{sent} pieces went out instead of {TOTAL}");
+        assert!(sent <= TOTAL + 6, "{sent} chunks were sent instead of {TOTAL}");
         assert!(ended <= Time::ZERO + Duration::from_secs(16 * (TOTAL + 6)));
     }
 
     #[test]
-    fn a_piece_without_an_answer_is_sent_again_and_given_up_in_the_end() {
+    fn unacknowledged_chunk_is_resent_until_attempts_run_out() {
         let mut transfers = begun();
         for _ in 0..ATTEMPTS_MAX {
             let now = transfers.next_deadline();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_is_gone_is_given_up_sooner() {
+    fn unreachable_peer_fails_transfer_early() {
         let mut transfers = begun();
         transfers.set_reachable(Time(1), PEER, false);
         transfers.set_reachable(Time(2), PEER, true);
@@ -321,27 +321,27 @@ mod tests {
 
     /// Some transports do not report that a peer is reachable again.
     #[test]
-    fn a_peer_that_was_gone_and_answers_is_not_given_up() {
+    fn acknowledgement_from_unreachable_peer_keeps_transfer() {
         let mut transfers = begun();
         transfers.set_reachable(Time(1), PEER, false);
-        transfers.acknowledged(Time(2), PEER, chunk(0).mark.index, 5).expect("the next piece");
+        transfers.acknowledged(Time(2), PEER, chunk(0).mark.index, 5).expect("the next chunk");
         assert_eq!(transfers.next_deadline(), Time::MAX, "it is being read");
     }
 
     /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the transfer.
     #[test]
-    fn a_transfer_on_behalf_of_a_leader_becomes_ones_own() {
+    fn delegated_transfer_requested_by_own_engine_becomes_own() {
         let mut transfers = Transfers::new(RETRY_AFTER);
         assert!(transfers.begin_for(Time::ZERO, PEER, NodeId(1)).is_some());
         assert!(!transfers.is_sending_itself(PEER));
         assert_eq!(transfers.progress_report_due(transfers.next_deadline()), Some((NodeId(1), PEER)));
-        assert!(transfers.begin(PEER).is_none(), "it is under way");
+        assert!(transfers.begin(PEER).is_none(), "the transfer is in flight");
         assert!(transfers.is_sending_itself(PEER));
         assert_eq!(transfers.end(PEER, None), Some(Ended { leader: None }));
     }
 
     #[test]
-    fn a_receiver_that_begins_anew_says_where_to_go_on() {
+    fn restarted_receiver_sets_resume_offset() {
         let mut transfers = begun();
         assert_eq!(transfers.acknowledged(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
         assert!(transfers.sent(Time(2), PEER, &chunk(3)));

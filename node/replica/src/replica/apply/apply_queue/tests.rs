@@ -11,7 +11,7 @@ fn queue(config: NodeConfig, apply_bytes_max: usize, applied: Index) -> ApplyQue
 }
 
 #[test]
-fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
+fn snapshot_after_byte_limit_is_due_and_retains_tail() {
     let policy = NodeConfig {
         snapshot_every_bytes: 8 << 20,
         snapshot_every_entries: u64::MAX,
@@ -37,7 +37,7 @@ fn a_snapshot_is_due_after_so_many_bytes_and_keeps_a_tail_behind_it() {
 }
 
 #[test]
-fn no_number_of_entries_is_no_reason_for_a_snapshot() {
+fn snapshot_every_entries_zero_disables_entry_trigger() {
     let policy = NodeConfig { snapshot_every_entries: 0, ..NodeConfig::default() };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     assert!(!queue.begin_snapshot_if_due(), "nothing has happened yet");
@@ -48,7 +48,7 @@ fn no_number_of_entries_is_no_reason_for_a_snapshot() {
 }
 
 #[test]
-fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone() {
+fn log_offsets_entry_triggered_snapshots_stay_bounded() {
     let policy = NodeConfig {
         snapshot_every_bytes: u64::MAX,
         snapshot_every_entries: 100,
@@ -69,7 +69,7 @@ fn what_is_remembered_of_the_log_is_bounded_when_snapshots_go_by_entries_alone()
 }
 
 #[test]
-fn the_state_machine_is_given_no_more_than_its_budget() {
+fn dispatch_over_budget_waits_for_apply() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
     assert_eq!(queue.next(), Index(5));
     queue.dispatch(60, DURABLE);
@@ -82,7 +82,7 @@ fn the_state_machine_is_given_no_more_than_its_budget() {
 }
 
 #[test]
-fn while_a_snapshot_is_restored_the_state_machine_is_given_nothing() {
+fn dispatch_during_restore_waits() {
     let mut queue = queue(NodeConfig::default(), 100, Index(4));
     queue.dispatch(60, DURABLE);
     queue.skip_to(Index(90));
@@ -96,7 +96,7 @@ fn while_a_snapshot_is_restored_the_state_machine_is_given_nothing() {
 }
 
 #[test]
-fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snapshot_is_due() {
+fn run_ahead_over_budget_or_snapshot_due_waits() {
     let policy = NodeConfig { snapshot_every_entries: 4, ..NodeConfig::default() };
     let mut queue = queue(policy, usize::MAX, Index::ZERO);
     queue.dispatch(60, Index(1));
@@ -113,7 +113,7 @@ fn the_state_machine_runs_ahead_of_the_disk_within_a_budget_and_not_when_a_snaps
 }
 
 #[test]
-fn a_state_that_the_log_lacks_comes_into_the_first_snapshot_and_one_that_fails_is_not_tried_without_end() {
+fn first_snapshot_failed_is_not_retried_at_once() {
     let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();

@@ -61,7 +61,7 @@ impl Cluster {
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn one_clock_that_is_wrong_changes_nothing() {
+fn log_time_one_wrong_clock_is_unaffected() {
     for wrong in [HOUR, -HOUR, TEN_YEARS, -TEN_YEARS] {
         for clocks in [[wrong, 0, 3], [3, wrong, 0], [0, 3, wrong]] {
             let mut cluster = Cluster::begun(&clocks);
@@ -73,7 +73,7 @@ fn one_clock_that_is_wrong_changes_nothing() {
 }
 
 #[test]
-fn nothing_is_known_before_a_majority_was_heard() {
+fn log_time_before_majority_reports_is_unknown() {
     let mut cluster = Cluster::new(5, TEN_YEARS);
     cluster.record_reading(2, Some(0), None);
     cluster.pass(SECOND);
@@ -85,7 +85,7 @@ fn nothing_is_known_before_a_majority_was_heard() {
 }
 
 #[test]
-fn what_another_tells_a_moment_later_still_counts() {
+fn report_before_settling_resets_log_time() {
     let mut cluster = Cluster::new(3, 0);
     for (node, clock, ahead) in [(2, -HOUR, -HOUR), (3, 0, 0)] {
         cluster.record_reading(node, Some(clock), None);
@@ -101,7 +101,7 @@ fn what_another_tells_a_moment_later_still_counts() {
 
 /// A node advances log time several times for each write.
 #[test]
-fn before_log_time_settles_clocks_are_compared_only_after_a_report_or_a_step() {
+fn correction_before_settling_needs_report_or_interval() {
     let mut cluster = Cluster::new(3, 0);
     cluster.record_reading(2, Some(HOUR), None);
     cluster.pass(CORRECTION_INTERVAL);
@@ -117,7 +117,7 @@ fn before_log_time_settles_clocks_are_compared_only_after_a_report_or_a_step() {
 
 /// This process or its peers were paused, so the time of the response within the round trip is unknown.
 #[test]
-fn an_answer_that_took_long_puts_no_clock_in_the_wrong() {
+fn slow_round_trip_causes_no_skew() {
     const LONG: Duration = Duration::from_secs(600);
     for responded_after in [Duration::ZERO, LONG / 2, LONG] {
         let mut cluster = Cluster::begun(&[0, 0, 0]);
@@ -138,7 +138,7 @@ fn an_answer_that_took_long_puts_no_clock_in_the_wrong() {
 }
 
 #[test]
-fn members_of_the_first_release_tell_nothing_and_are_not_waited_for() {
+fn voters_without_clock_reports_are_not_awaited() {
     let mut cluster = Cluster::new(3, 7);
     [2, 3].into_iter().for_each(|node| cluster.record_reading(node, None, None));
     cluster.pass(SECOND);
@@ -147,12 +147,12 @@ fn members_of_the_first_release_tell_nothing_and_are_not_waited_for() {
     assert_eq!(
         reading,
         ClockReading { wall: Some(cluster.wall(7)), log: None },
-        "that rests on one clock alone"
+        "log time is based on a single clock"
     );
 }
 
 #[test]
-fn when_all_wall_clocks_jump_log_time_goes_a_tenth_faster_or_slower() {
+fn log_time_after_clock_jump_slews_by_10_percent() {
     for jump in [HOUR, -HOUR] {
         let mut cluster = Cluster::begun(&[0, 0, 0]);
         let pass = |cluster: &mut Cluster| {
@@ -169,7 +169,7 @@ fn when_all_wall_clocks_jump_log_time_goes_a_tenth_faster_or_slower() {
 }
 
 #[test]
-fn a_restarted_node_takes_over_the_time_of_the_others() {
+fn restarted_node_adopts_log_time_of_peers() {
     let month = LogTime(BEGIN - 30 * 24 * 3_600_000);
     let mut cluster = Cluster::new(3, 0);
     cluster.keeper.observe(cluster.now, month);
@@ -184,7 +184,7 @@ fn a_restarted_node_takes_over_the_time_of_the_others() {
 }
 
 #[test]
-fn a_clock_that_was_never_set_does_not_count_and_what_is_set_late_is_followed_at_once() {
+fn unset_clock_is_ignored_and_late_set_clock_steps_time() {
     let unset = -BEGIN.cast_signed();
     let cluster = Cluster::begun(&[0, unset]);
     assert_eq!(cluster.ahead(), Some(0));
@@ -198,7 +198,7 @@ fn a_clock_that_was_never_set_does_not_count_and_what_is_set_late_is_followed_at
 
 /// A leader of release 0.1.0 had a wrong clock.
 #[test]
-fn when_the_log_is_ten_years_ahead_time_advances_from_there() {
+fn log_time_far_ahead_in_log_continues_from_there() {
     let mut cluster = Cluster::begun(&[0, 0, 0]);
     cluster.keeper.observe(cluster.now, cluster.wall(TEN_YEARS));
     assert_eq!(cluster.ahead(), Some(TEN_YEARS));
@@ -213,7 +213,7 @@ fn when_the_log_is_ten_years_ahead_time_advances_from_there() {
 }
 
 #[test]
-fn a_member_whose_monotonic_clock_stood_still_takes_the_time_of_the_others() {
+fn suspended_member_adopts_log_time_of_majority() {
     let mut cluster = Cluster::begun(&[0, 0, 0]);
     [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(HOUR), Some(HOUR)));
     cluster.own = HOUR;
@@ -222,7 +222,7 @@ fn a_member_whose_monotonic_clock_stood_still_takes_the_time_of_the_others() {
 }
 
 #[test]
-fn a_member_knows_that_its_own_clock_is_wrong_when_three_can_be_compared() {
+fn skews_with_three_clocks_identify_wrong_clock() {
     let skews = |clocks: &[i64]| {
         let mut cluster = Cluster::begun(clocks);
         let wall = cluster.wall(clocks[0]);
@@ -237,7 +237,7 @@ fn a_member_knows_that_its_own_clock_is_wrong_when_three_can_be_compared() {
 proptest::proptest! {
     /// If wall clocks jump by less than a day, log time deviates from elapsed time by at most 10 %.
     #[test]
-    fn time_goes_on_evenly(
+    fn log_time_random_clock_jumps_stays_within_10_percent(
         begin in proptest::array::uniform3(-HOUR..HOUR),
         jumps in proptest::collection::vec((1_u64..4, -HOUR..HOUR, 1_u64..100_000), 1..50),
     ) {

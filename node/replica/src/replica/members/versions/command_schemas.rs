@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_larger_side_continues_without_the_silent_members() {
+    fn verdict_mixed_schemas_accepts_larger_side() {
         let (alike, other) = (|| Some(of::<u64>()), || Some(of::<String>()));
         let unknown = || Some(CommandSchemas::default());
         assert_eq!(verdict_among(&[None, None, None, None]), [Verdict::Accepted, Verdict::Accepted]);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_wait_for_the_form_of_one_that_differs() {
+    fn verdict_differing_digest_waits_for_full_schema() {
         let (mut schemas, peer, voters) = (of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
         let digest = PayloadSchema::of::<String>().digest();
         assert!(
@@ -288,7 +288,7 @@ mod tests {
         );
         schemas.record_schema(Time(6), peer, PayloadSchema::of::<String>());
         assert_eq!(verdict(&schemas), [Verdict::Undecided, Verdict::Refused]);
-        assert!(schemas.record_digest(Time(7), peer, digest), "the peer may have missed the answer");
+        assert!(schemas.record_digest(Time(7), peer, digest), "the peer may have missed the response");
         assert!(!schemas.is_awaited(), "nothing has changed");
         // The peer is restarted with the matching program.
         schemas.peer_unreachable(peer);

@@ -20,7 +20,7 @@ fn propose(
 }
 
 #[test]
-fn what_an_earlier_leadership_has_is_waited_for_until_its_fate_is_known() {
+fn batch_of_earlier_generation_blocks_until_resolved() {
     let [earlier, later] = [1, 2].map(|round| Generation::new(round, NodeId(1)));
     let mut proposals = proposals();
     let entries = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, later));
@@ -34,7 +34,7 @@ fn what_an_earlier_leadership_has_is_waited_for_until_its_fate_is_known() {
 }
 
 #[test]
-fn what_waits_to_go_again_does_not_go_behind_a_later_one() {
+fn retry_overtaken_by_later_batch_fails() {
     let mut proposals = proposals();
     let [first, second] = ["first", "second"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO));
     // The leader rejected the first entry, and accepted the second entry.
@@ -46,15 +46,15 @@ fn what_waits_to_go_again_does_not_go_behind_a_later_one() {
 }
 
 #[test]
-fn what_goes_again_waits_for_the_later_and_not_for_the_earlier() {
+fn retry_waits_for_later_batches_but_not_earlier() {
     let mut proposals = proposals();
     let sequences =
         ["lost", "second", "third"].map(|ticket| propose(&mut proposals, ticket, Generation::ZERO).sequence);
     proposals.not_taken(sequences[1]);
-    assert!(!proposals.may_propose(), "the third is under way");
+    assert!(!proposals.may_propose(), "the third is in flight");
     proposals.not_taken(sequences[2]);
     for ticket in ["second", "third"] {
-        assert!(proposals.may_propose(), "only the lost one is under way");
+        assert!(proposals.may_propose(), "only the lost batch is in flight");
         let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
         assert!(proposals.take(entry.proposal).eq([Some(ticket)]));
     }
@@ -74,7 +74,7 @@ fn waited_together() -> Proposals<&'static str> {
 }
 
 #[test]
-fn commands_that_waited_for_a_leader_together_end_each_in_its_own_time() {
+fn batched_commands_time_out_individually() {
     let mut proposals = waited_together();
     let entry = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     assert_eq!(entry.count, 3);
@@ -86,11 +86,11 @@ fn commands_that_waited_for_a_leader_together_end_each_in_its_own_time() {
     );
     assert_eq!(proposals.next_expiry(), at(1_600));
     let answered = [None, Some("second"), Some("third")];
-    assert!(proposals.take(entry.proposal).eq(answered), "the first answer is not another's");
+    assert!(proposals.take(entry.proposal).eq(answered), "the first response goes to no other client");
 }
 
 #[test]
-fn what_ended_in_its_own_time_does_not_go_again_with_the_others() {
+fn retry_omits_timed_out_commands() {
     let mut proposals = waited_together();
     let refused = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap();
     proposals.expire(at(1_000));
@@ -103,7 +103,7 @@ fn what_ended_in_its_own_time_does_not_go_again_with_the_others() {
 }
 
 #[test]
-fn only_what_is_refused_ends_of_what_goes_again() {
+fn refuse_where_in_retry_fails_only_selected_commands() {
     let mut proposals = waited_together();
     let again = proposals.next_entry(LogTime::ZERO, Generation::ZERO).unwrap().proposal;
     proposals.not_taken(again.sequence);
