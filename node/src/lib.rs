@@ -3,16 +3,16 @@
 //! A node is 2 synchronous parts, [`Replica`] and [`Applier`], inside a thin asynchronous driver:
 //!
 //! ```text
-//!             Node (handle)                     the path of a write
-//!                  │ requests                   1 a command queues at some node
-//!            ┌─────▼─────┐                      2 what queued becomes one entry, encoded once;
-//!   frames ◄─┤  Driver   ├─► batches to the log   a node that does not lead forwards it
-//!            │ ┌───────┐ │                      3 the leader's engine places it, sends it on and
-//!            │ │Replica│ │                        writes it, all at once
-//!            │ └───────┘ │                      4 followers write it, and answer once it is durable
-//!            └─────┬─────┘                      5 with a quorum durable it is committed
-//!                  │ committed entries          6 every node applies it; the one that proposed it
-//!            ┌─────▼─────┐                        answers the client, from its own state machine
+//!             Node (handle)                     The path of a write:
+//!                  │ requests                   1 A command is queued on any node.
+//!            ┌─────▼─────┐                      2 The queued commands become an entry, encoded once.
+//!   frames ◄─┤  Driver   ├─► batches to the log   A follower forwards the entry to the leader.
+//!            │ ┌───────┐ │                      3 The leader's engine appends the entry, and replicates
+//!            │ │Replica│ │                        it while writing it.
+//!            │ └───────┘ │                      4 Followers acknowledge the entry once it is durable.
+//!            └─────┬─────┘                      5 The entry commits once it is durable on a quorum.
+//!                  │ committed entries          6 Every node applies the entry. The proposing node
+//!            ┌─────▼─────┐                        responds with its own state machine's result.
 //!            │  Worker   │
 //!            │ (Applier) │
 //!            └───────────┘
@@ -71,28 +71,16 @@ pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
-pub use replica::AdminRequest;
-pub use replica::ReadLevel;
-#[allow(deprecated, reason = "a released name")]
-pub use replica::Start;
-#[doc(hidden)]
-pub use replica::UNIQUE_SESSION;
-#[doc(hidden)]
-pub use replica::WritePipeline;
-pub use replica::describe;
-#[doc(hidden)]
-pub use replica::outline_of_engine;
 pub use replica::{
-    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,
-    ReplicaSetup, Tickets,
+    Action, AdminRequest, Applier, ApplyOn, ApplyWork, Chunk, ChunkRead, ChunkWrite, ClusterVersion, Load,
+    LoadPurpose, NodeConfig, OutgoingFrame, Outputs, PointInTime, ReadLevel, Removal, Replica, ReplicaSetup,
+    Reply, SessionAnswer, SnapshotSource, Status, StoreRefusal, Tickets, Upgrade, describe,
 };
-pub use replica::{Applier, PointInTime};
-pub use replica::{ApplyOn, NodeConfig, SnapshotSource};
-pub use replica::{ClusterVersion, Upgrade};
+#[doc(hidden)]
 #[allow(deprecated, reason = "released names")]
-pub use replica::{CompactionPolicy, Options};
-pub use replica::{Removal, Status, StoreRefusal};
-pub use replica::{Reply, SessionAnswer};
+pub use replica::{CompactionPolicy, Options, Start};
+#[doc(hidden)]
+pub use replica::{UNIQUE_SESSION, WritePipeline, caught, outline_of_engine};
 pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::change_engine::change_engine;
@@ -103,6 +91,3 @@ pub use start::restore_backup::restore_backup;
 pub use start::unsafe_recovery::{NewCluster, UnsafeRecovery};
 pub use start::write_backup::write_backup;
 pub use system_clock::SystemClock;
-
-#[doc(hidden)]
-pub use replica::caught;

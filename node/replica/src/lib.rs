@@ -8,7 +8,7 @@
 //!
 //! # Stability
 //!
-//! Items that `quorate-node` exports and documents are stable. All other items serve `quorate-node` alone, and may change in any release.
+//! The documented items are stable. Hidden items that are not deprecated serve `quorate-node`, and may change in any release.
 
 mod applier;
 mod cluster_version;
@@ -25,25 +25,39 @@ mod reply;
 mod snapshot_header;
 mod status;
 
-pub use applier::initial_snapshot::{initial_version, write_initial_snapshot};
-pub use applier::{Applier, PointInTime, catch_panic};
+// The stable interface, which `quorate-node` exports.
+pub use applier::{Applier, PointInTime};
 pub use cluster_version::{ClusterVersion, Upgrade};
+pub use config::{ApplyOn, NodeConfig, SnapshotSource};
+pub use message::admin_request::AdminRequest;
+pub use message::description::describe;
+pub use read_level::ReadLevel;
+pub use replica::{
+    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,
+    ReplicaSetup, Tickets,
+};
+pub use reply::{Reply, SessionAnswer};
+pub use status::{Removal, Status, StoreRefusal};
+
+// Deprecated names of earlier releases.
 #[allow(deprecated, reason = "released names")]
 pub use compat::{CompactionPolicy, Options, Start};
-pub use config::{ApplyOn, FRAME_OVERHEAD_BYTES, NodeConfig, SnapshotSource};
-pub use message::admin_request::{AdminRequest, on_any_disk};
-pub use message::description::describe;
-pub use origin::SharedOrigin;
-pub use origin::hard_state::{StoredOrigin, outline_of_engine};
-pub use panics::{caught, message as panic_message};
-pub use read_level::ReadLevel;
-pub use replica::log::write_pipeline::WritePipeline;
-pub use replica::quiescence::Activity;
-pub use replica::warnings::Warnings;
-pub use replica::{
-    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, NODE_STOPPED, OutgoingFrame, Outputs,
-    Replica, ReplicaSetup, Tickets,
+
+// Internals for `quorate-node`.
+#[doc(hidden)]
+pub use {
+    applier::catch_panic,
+    applier::initial_snapshot::{initial_version, write_initial_snapshot},
+    config::FRAME_OVERHEAD_BYTES,
+    message::admin_request::without_stores,
+    origin::SharedOrigin,
+    origin::hard_state::{StoredOrigin, outline_of_engine},
+    panics::{caught, message as panic_message},
+    replica::NODE_STOPPED,
+    replica::log::write_pipeline::WritePipeline,
+    replica::quiescence::Activity,
+    replica::warnings::Warnings,
+    reply::UNIQUE_SESSION,
+    snapshot_header::SnapshotHeader,
+    status::{RUNTIME_GONE, SHUT_DOWN},
 };
-pub use reply::{Reply, SessionAnswer, UNIQUE_SESSION};
-pub use snapshot_header::SnapshotHeader;
-pub use status::{RUNTIME_GONE, Removal, SHUT_DOWN, Status, StoreRefusal};

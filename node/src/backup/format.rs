@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{ClusterName, Index, LogTime, Membership, PayloadSchema};
+use replica::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::backup::{BackupError, BackupInfo};
-use replica::ClusterVersion;
 
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
 const VERSION: u32 = 1;

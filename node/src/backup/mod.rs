@@ -12,11 +12,11 @@ use std::io;
 use std::sync::Arc;
 
 use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, StartError, StorageError};
+use replica::ClusterVersion;
 use thiserror::Error;
 use tokio::io::AsyncRead;
 
 use crate::backup::format::BackupReader;
-use replica::ClusterVersion;
 
 /// The description of a backup. Its `Display` output is meant for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,9 +1,9 @@
 //! Validates the addresses in admin requests with the transport, before they are replicated to all members.
 
 use consensus_api::{Engine, Error, LogStorage, Membership, StateMachine, Transport, TransportError};
+use replica::AdminRequest;
 
 use crate::driver::Driver;
-use replica::AdminRequest;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Returns `admin_request` with its addresses validated and normalized by the transport.

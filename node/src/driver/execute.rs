@@ -1,11 +1,10 @@
 //! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
 
 use consensus_api::{Engine, LogReader, LogStorage, SendError, StateMachine, Time, Transport};
+use replica::{Action, FRAME_OVERHEAD_BYTES};
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};
-use replica::Action;
-use replica::FRAME_OVERHEAD_BYTES;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Executes the replica's outputs. Returns whether that gave the replica new input, so that it should advance again.

@@ -11,6 +11,7 @@ use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use replica::{Load, RUNTIME_GONE};
 use tokio::sync::mpsc;
 
 use crate::driver::snapshot_io::ChunkReport;
@@ -19,8 +20,6 @@ use crate::handle::permit::PermitIssuer;
 use crate::handle::request::Request;
 use crate::readiness::Readiness;
 use crate::worker::Feedback;
-use replica::Load;
-use replica::RUNTIME_GONE;
 
 /// A log read in flight. It resolves to its request and its result.
 pub(crate) type Loading = BoxFuture<'static, (Load, Result<Vec<Entry>, StorageError>)>;
@@ -239,11 +238,11 @@ mod tests {
     use consensus_api::Index;
     use futures::FutureExt;
     use futures::future::ready;
+    use replica::LoadPurpose;
 
     use super::*;
     use crate::fixtures::Idle;
     use crate::{LocalNetwork, MemoryLog};
-    use replica::LoadPurpose;
 
     #[test]
     fn load_without_wake_up_is_polled() {

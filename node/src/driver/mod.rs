@@ -26,6 +26,7 @@ use consensus_api::{
     TransportEvent,
 };
 use futures::channel::mpsc::UnboundedReceiver;
+use replica::Replica;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
@@ -39,7 +40,6 @@ use crate::metrics::{Gauges, Metrics};
 use crate::timer::DriverTimer;
 use crate::worker::Feedback;
 use crate::worker::port::WorkerPort;
-use replica::Replica;
 
 /// The state of a running node's task.
 pub(crate) struct Driver<S: StateMachine, E: Engine, L: LogStorage, T> {

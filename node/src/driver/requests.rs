@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::task::Context;
 
 use consensus_api::{Engine, LogStorage, StateMachine, Time, Transport};
+use replica::SHUT_DOWN;
 use tokio::task::yield_now;
 
 use crate::driver::{Driver, Stopping};
 use crate::handle::request::Request;
 use crate::handle::ticket::{ProposalTicket, ReadTicket};
-use replica::SHUT_DOWN;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.

@@ -6,14 +6,12 @@ use std::panic::AssertUnwindSafe;
 
 use consensus_api::{Engine, Error, LogStorage, StateMachine, Time, Transport};
 use futures::FutureExt;
+use replica::{SHUT_DOWN, caught, panic_message};
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};
 use crate::handle::request::Request;
 use crate::host::hosted_group::HostedGroup;
-use replica::SHUT_DOWN;
-use replica::caught;
-use replica::panic_message;
 
 impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T> {
     /// Runs the node until it stops.

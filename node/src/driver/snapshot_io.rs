@@ -12,11 +12,10 @@ use consensus_api::{
 };
 use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::{FutureExt, StreamExt};
+use replica::{Chunk, ChunkRead, ChunkWrite, panic_message};
 use tracing::Instrument;
 
 pub(crate) use crate::driver::snapshot_io::handle::SnapshotIoHandle;
-use replica::panic_message;
-use replica::{Chunk, ChunkRead, ChunkWrite};
 
 /// A request to the snapshot I/O task.
 #[derive(Debug)]

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use consensus_api::{Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport};
+use replica::{RUNTIME_GONE, Replica, SHUT_DOWN, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::shared_status::SharedStatus;
-use replica::Replica;
-use replica::Upgrade;
-use replica::{RUNTIME_GONE, SHUT_DOWN, Status};
 
 /// Publishes a node's [`Status`] at a limited rate.
 pub(crate) struct StatusPublisher {

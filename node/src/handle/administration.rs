@@ -4,12 +4,11 @@
 //! effect, for example because there was no leader, is retried until its deadline. No other request is retried.
 
 use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
+use replica::{AdminRequest, NODE_STOPPED};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
-use replica::AdminRequest;
-use replica::NODE_STOPPED;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Returns this node's group. It is [`GroupId::ZERO`] unless a [`Host`](crate::Host) started the node in another group.
@@ -162,15 +161,13 @@ mod tests {
 
     use consensus_api::NoSnapshots;
     use futures::FutureExt;
+    use replica::{NodeConfig, Upgrade};
 
     use super::*;
     use crate::driver::status_publisher::StatusPublisher;
-    use crate::fixtures::follower;
-    use crate::fixtures::{Idle, identity};
+    use crate::fixtures::{Idle, follower, identity};
     use crate::handle::budget::Budget;
     use crate::handle::shared::{NodeShared, RequestSender};
-    use replica::NodeConfig;
-    use replica::Upgrade;
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
     fn end_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {

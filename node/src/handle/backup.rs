@@ -9,14 +9,13 @@ use consensus_api::{
     Clock, Error, Payload, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
 };
 use futures::FutureExt;
+use replica::{SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
 use crate::handle::Node;
 use crate::system_clock::SystemClock;
-use replica::SnapshotHeader;
-use replica::panic_message;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Writes a backup of the state at a committed index, including the client sessions. It contains every write that completed on any

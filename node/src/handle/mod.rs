@@ -25,15 +25,13 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
+use replica::{NODE_STOPPED, ReadLevel, SessionAnswer, UNIQUE_SESSION};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
 use crate::handle::request::{Request, WithReceiver};
 use crate::handle::shared::NodeShared;
 use crate::handle::ticket::{ReadFn, WriteResult};
-use replica::NODE_STOPPED;
-use replica::ReadLevel;
-use replica::{SessionAnswer, UNIQUE_SESSION};
 
 /// A handle to a running node. Clones are cheap. The node stops at [`shutdown`](Self::shutdown), or when the last clone is dropped.
 ///

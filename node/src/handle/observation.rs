@@ -1,11 +1,10 @@
 //! The methods of [`Node`] that report its status, its leader and the progress of an upgrade.
 
 use consensus_api::{ClusterId, Error, NodeId, StateMachine};
+use replica::{Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::Node;
-use replica::Status;
-use replica::Upgrade;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Returns the progress of a rolling upgrade: the agreed version, and the members that run an older version than this node.

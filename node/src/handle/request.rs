@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use consensus_api::{Error, Index, Membership, NodeId, SessionOp, StateMachine};
+use replica::{AdminRequest, ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 
 use crate::handle::ticket::{ReadFn, SessionWaiter, Waiter, WriteResult};
-use replica::AdminRequest;
-use replica::ReadLevel;
-use replica::SessionAnswer;
 
 /// A request to the driver. `bytes` is the part of the budget that the request holds. Large and rare fields are boxed to keep the enum
 /// small.

@@ -5,15 +5,13 @@ use std::sync::{Arc, Weak};
 use consensus_api::{
     ClusterName, EngineName, Error, GroupId, Identity, NodeId, SnapshotStorage, StateMachine,
 };
+use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
-use replica::NodeConfig;
-use replica::SharedOrigin;
-use replica::{RUNTIME_GONE, Status};
 
 /// The request channel, the budget, the status and the constant properties of a node.
 pub(crate) struct NodeShared<S: StateMachine> {

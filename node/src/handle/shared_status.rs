@@ -1,9 +1,7 @@
 //! [`SharedStatus`]: the handles' view of the status that a node publishes.
 
+use replica::{Status, Upgrade};
 use tokio::sync::watch;
-
-use replica::Status;
-use replica::Upgrade;
 
 /// Receivers of a node's [`Status`] and [`Upgrade`]. Each new upgrade is followed by a new status, so handles watch only the status.
 ///

@@ -5,10 +5,10 @@ use std::panic::AssertUnwindSafe;
 
 use consensus_api::StateMachine;
 use futures::FutureExt;
+use replica::panic_message;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
-use replica::panic_message;
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Logs a warning for operators, and adds it to [`Status::notes`](crate::Status::notes). It is meant for tasks that run beside the

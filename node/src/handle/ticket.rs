@@ -3,11 +3,10 @@
 use std::fmt;
 
 use consensus_api::{Error, Index};
+use replica::{Reply, SessionAnswer, caught};
 use tokio::sync::oneshot;
 
 use crate::handle::permit::Permit;
-use replica::caught;
-use replica::{Reply, SessionAnswer};
 
 const KEEP_PANICKED: &str = "the caller's `keep` function panicked";
 

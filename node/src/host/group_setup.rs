@@ -4,10 +4,10 @@ use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
 use consensus_api::{ClusterName, Membership, Payload, PayloadSchema};
+use replica::NodeConfig;
 
 use crate::host::group_transport::GroupRegistration;
 use crate::lock::lock;
-use replica::NodeConfig;
 
 /// Number of distinct values of each kind that stay interned. A further value replaces the most recent value.
 const SHARED_MAX: usize = 64;

@@ -7,8 +7,7 @@ use std::task::{Context, Poll};
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
 use crate::lock::lock;
-use replica::Warnings;
-use replica::{RUNTIME_GONE, SHUT_DOWN};
+use replica::{RUNTIME_GONE, SHUT_DOWN, Warnings};
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {

@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, Generation, GroupId, Membership, Role, Time};
+use replica::{Activity, Replica, SHUT_DOWN};
 
 use crate::host::group_transport::GroupRegistration;
 use crate::host::hosted_group::records::LeaderPosition;
@@ -23,9 +24,6 @@ use crate::host::mailbox::Notices;
 use crate::host::shared::HostShared;
 use crate::lock::lock;
 use crate::worker::pool::Pools;
-use replica::Activity;
-use replica::Replica;
-use replica::SHUT_DOWN;
 
 /// The quiescence state of a replica on a host.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::{Clock, ClusterName, Error, Generation, GroupId, NodeId, PeerConnection, Prng};
 use futures::future::{Either, select};
+use replica::{NodeConfig, RUNTIME_GONE, SHUT_DOWN};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -31,8 +32,6 @@ use crate::host::host_state::HostState;
 use crate::host::mailbox::{Mailbox, Notices};
 use crate::host::shared::HostShared;
 use crate::lock::lock;
-use replica::NodeConfig;
-use replica::{RUNTIME_GONE, SHUT_DOWN};
 
 /// A process that is a member of many groups. [`Host::builder`] starts a host, and [`group`](Self::group) starts its replicas.
 ///

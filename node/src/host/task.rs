@@ -10,6 +10,7 @@ use std::time::Duration;
 use consensus_api::mutation::mutated;
 use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
 use futures::FutureExt;
+use replica::{RUNTIME_GONE, panic_message};
 use tokio::sync::{oneshot, watch};
 
 use crate::host::bundle::{self, Item, Items};
@@ -18,8 +19,6 @@ use crate::host::link::{LinkAction, LinkState, Signal};
 use crate::host::mailbox::{Mailboxes, Notices, in_order};
 use crate::lock::lock;
 use crate::timer::DriverTimer;
-use replica::RUNTIME_GONE;
-use replica::panic_message;
 
 /// Maximum number of transport events per poll.
 const ARRIVALS_MAX: usize = 256;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use consensus_api::{
     Clock, Engine, GroupId, LogStorage, Payload, SnapshotStorage, StartError, StateMachine, Transport,
 };
+use replica::{Applier, NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
 
@@ -21,9 +22,6 @@ use crate::metrics::Metrics;
 use crate::worker::WorkerSetup;
 use crate::worker::placement::Placement;
 use crate::worker::port::{Threads, WorkerPort};
-use replica::Applier;
-use replica::NodeConfig;
-use replica::Replica;
 
 /// The parts of a node after the log and the snapshot are recovered, and the transport is attached.
 pub(crate) struct Parts<S: StateMachine, E: Engine, L, T> {

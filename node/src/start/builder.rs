@@ -9,6 +9,7 @@ use consensus_api::{
     Clock, ClusterName, Engine, Identity, Incarnation, Index, LogStorage, LogSummary, Membership, NodeId,
     SnapshotStorage, StartError, StateMachine, StoreId, Transport,
 };
+use replica::{Applier, ApplyOn, NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 
 use crate::handle::Node;
@@ -19,9 +20,6 @@ use crate::start::initial_state::{restore_newest, save_initial_state};
 use crate::system_clock::SystemClock;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
-use replica::Applier;
-use replica::{ApplyOn, NodeConfig};
-use replica::{Replica, ReplicaSetup};
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Returns a builder for a node. The arguments are the cluster's name, this node's ID, the IDs of all initial members including this

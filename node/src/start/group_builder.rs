@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt;
 
 use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
+use replica::NodeConfig;
 
 use crate::handle::Node;
 use crate::host::Host;
@@ -14,7 +15,6 @@ use crate::host::mailbox::Mailbox;
 use crate::lock::lock;
 use crate::start::builder::{Builder, check_members};
 use crate::start::choice::Choice;
-use replica::NodeConfig;
 
 impl<D, E> Host<D, E> {
     /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the IDs of all its initial members including

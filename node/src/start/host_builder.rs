@@ -8,6 +8,7 @@ use std::{fmt, thread};
 use consensus_api::{
     Clock, ClusterName, GroupStorage, Identity, Incarnation, NodeId, Prng, StartError, StoreId, Transport,
 };
+use replica::NodeConfig;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tracing::Instrument;
@@ -24,7 +25,6 @@ use crate::start::builder::{NoStorage, NoTransport, draw};
 use crate::start::choice::Choice;
 use crate::system_clock::SystemClock;
 use crate::worker::pool::{Pool, Pools};
-use replica::NodeConfig;
 
 /// Number of threads that write snapshots.
 const SNAPSHOT_THREADS: usize = 2;

@@ -1,12 +1,11 @@
 //! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a single member.
 
 use consensus_api::{Engine, Failure, NodeId, SnapshotMark, SnapshotStorage, StartError, StateMachine};
+use replica::{Applier, ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
-use replica::Applier;
-use replica::{ApplyWork, Replica};
 
 /// Writes the snapshot of the initial state, if this node is the only initial member. Such a node waits for no peer, so its initial state
 /// is durable when `start` returns.

@@ -10,6 +10,7 @@ use consensus_api::{
     ClusterName, Engine, Failure, Generation, Index, LogStorage, NodeId, Payload, Reads, SnapshotMark,
     SnapshotWriter, StateMachine,
 };
+use replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
@@ -19,8 +20,6 @@ use crate::start::builder::check_members;
 use crate::start::change_engine::{attach_empty, begin_with, refuse};
 use crate::start::unsafe_recovery::{NewCluster, name_of};
 use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
-use replica::Applier;
-use replica::ClusterVersion;
 
 /// Initializes the log of `node`, an initial member of a new cluster, from a backup of `cluster`. Call it once for each initial member,
 /// with the same backup. Usually there is 1 initial member, and the others are added later. `machine` must be in its initial state, and is

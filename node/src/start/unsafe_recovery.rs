@@ -16,6 +16,7 @@ use consensus_api::{
     ClusterName, Engine, Failure, Generation, Index, LogReader, LogStorage, LogSummary, Membership, NodeId,
     SnapshotMark, SnapshotStorage, StartError, StateMachine, StoreId,
 };
+use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
 use tokio::sync::watch;
 
 use crate::start::builder::{check_members, check_persisted_index};
@@ -23,10 +24,6 @@ use crate::start::change_engine::{attach_empty, begin_with, identity, refuse};
 use crate::worker::block_on::{WriteSnapshot, block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::restore;
-use replica::Applier;
-use replica::SharedOrigin;
-use replica::StoredOrigin;
-use replica::on_any_disk;
 
 /// The log of a stopped member (the *survivor*), opened for inspection and for comparison with other survivors. Its `Display` output
 /// describes the log, and what may be lost if a cluster is bootstrapped from this log alone.
@@ -211,7 +208,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 
     /// Returns the old members' addresses without their store IDs, because the new members have new stores.
     fn addresses(&self) -> Membership {
-        on_any_disk(&self.membership)
+        without_stores(&self.membership)
     }
 }
 

@@ -7,12 +7,11 @@ use std::task::{Context, Poll};
 
 use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, StateMachine};
 use futures::FutureExt;
+use replica::{initial_version, write_initial_snapshot};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;
 use crate::backup::format::BackupWriter;
-use replica::initial_version;
-use replica::write_initial_snapshot;
 
 /// Writes a backup of a state that no node holds, such as data imported from another system. [`restore_backup`](crate::restore_backup)
 /// bootstraps a cluster from it, under another name than `cluster`.

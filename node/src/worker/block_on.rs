@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use consensus_api::{Failure, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
 use futures::future::{Either, select};
+use replica::caught;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use crate::worker::fallback_runtime::FallbackRuntime;
-use replica::caught;
 
 /// A waker that unparks a thread.
 struct Unpark(Thread);

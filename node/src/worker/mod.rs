@@ -14,6 +14,7 @@ use consensus_api::{
     Failure, Index, LogTime, Snapshot, SnapshotMark, SnapshotStorage, StateMachine, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
+use replica::{Applier, ApplyWork, ClusterVersion, PointInTime, catch_panic, caught};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
@@ -25,10 +26,6 @@ use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::placement::Placement;
 use crate::worker::pool::Pool;
 use crate::worker::responder::Responder;
-use replica::ApplyWork;
-use replica::ClusterVersion;
-use replica::caught;
-use replica::{Applier, PointInTime, catch_panic};
 
 /// An item of apply work, with the tickets of the state machine `S`.
 pub(crate) type ApplyWorkOf<S> = ApplyWork<ProposalTicket<<S as StateMachine>::Response>>;

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use consensus_api::StateMachine;
-
 use replica::ApplyOn;
 
 /// The place where a state machine runs.

@@ -5,11 +5,11 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use replica::caught;
 use tokio::runtime::Handle;
 use tracing::Span;
 
 use crate::lock::lock;
-use replica::caught;
 
 /// Idle time after which a thread exits.
 const IDLE_MAX: Duration = Duration::from_secs(10);

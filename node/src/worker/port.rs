@@ -5,6 +5,7 @@ use std::{io, mem, thread};
 
 use consensus_api::{Failure, NodeId, SnapshotStorage, StateMachine};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
+use replica::{ApplyOn, ApplyWork, caught};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tracing::Span;
@@ -13,9 +14,6 @@ use crate::handle::ticket::ReadTicket;
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::pool::Pools;
 use crate::worker::{ApplyWorkOf, Feedback, Work, Worker, WorkerSetup};
-use replica::ApplyOn;
-use replica::ApplyWork;
-use replica::caught;
 
 /// Maximum number of commands in a batch on the node's task. A larger batch runs on a thread, because it would delay heartbeats even if
 /// each command is fast.

@@ -1,10 +1,9 @@
 //! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
 
 use consensus_api::Index;
+use replica::{Reply, Tickets};
 
 use crate::handle::ticket::ProposalTicket;
-use replica::Reply;
-use replica::Tickets;
 
 /// The tickets of an entry, in the order of its commands.
 pub(crate) struct Responder<A> {

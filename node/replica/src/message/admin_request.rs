@@ -137,7 +137,7 @@ impl AdminRequest {
                 changed.map_err(message)?
             }
             // The caller's store IDs may be stale, so use those of the current membership.
-            Self::Replace { membership } => on_any_disk(membership).with_member_info_of(to),
+            Self::Replace { membership } => without_stores(membership).with_member_info_of(to),
             Self::Transfer { .. } => return Ok(None),
         };
         check_addresses(&changed, to)?;
@@ -254,7 +254,7 @@ fn at_the_same_place(node: NodeId, other: NodeId, address: &str) -> String {
 }
 
 /// Returns the same members and addresses without their store IDs.
-pub fn on_any_disk(members: &Membership) -> Membership {
+pub fn without_stores(members: &Membership) -> Membership {
     members.members().fold(members.clone(), |described, node| {
         described.clone().with_store(node, StoreId::default()).unwrap_or(described)
     })

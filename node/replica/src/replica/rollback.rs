@@ -197,7 +197,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[inline]
     fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
         let peers = &mut self.rollback.peers;
-        if peers.get(&node).is_none() {
+        if !peers.contains_key(&node) {
             let members = self.engine.membership();
             peers.retain(|peer, _| members.contains(*peer));
         }

@@ -71,9 +71,9 @@ impl SnapshotIoHandle {
 mod tests {
     use consensus_api::Index;
     use futures::channel::mpsc::unbounded;
+    use replica::ChunkRead;
 
     use super::*;
-    use replica::ChunkRead;
 
     #[test]
     fn snapshot_after_transfer_ends_is_closed_once() {

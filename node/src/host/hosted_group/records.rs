@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, NodeId, Time};
+use replica::{Activity, Replica};
 
 use crate::host::bundle::HEARTBEAT_BYTES_MAX;
 use crate::host::hosted_group::HostedGroup;
 use crate::host::link::{LinkState, QuiescenceRecord, Signal};
 use crate::host::shared::Peers;
 use crate::lock::lock;
-use replica::Activity;
-use replica::Replica;
 
 /// The generation and the commit index at which a leader is quiescent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

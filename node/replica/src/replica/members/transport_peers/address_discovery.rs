@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use consensus_api::{ConnectionState, Membership, NodeId, PeerConnection, Time};
 
-use crate::message::admin_request::on_any_disk;
+use crate::message::admin_request::without_stores;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::transport_peers::TransportPeers;
@@ -133,7 +133,7 @@ impl TransportPeers {
         let known = &self.discovery.known;
         let found = members.members().filter_map(|node| Some((node, known.get(&node)?)));
         // The address of a live connection is more recent than the address in the log.
-        let members = found.fold(on_any_disk(members), |members, (node, address)| {
+        let members = found.fold(without_stores(members), |members, (node, address)| {
             members.clone().with_address(node, address).unwrap_or(members)
         });
         // For itself, this node reports only its advertised address.
