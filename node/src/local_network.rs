@@ -60,6 +60,7 @@ pub struct LocalTransport {
     peers: BTreeMap<NodeId, Peer>,
 }
 
+/// A cached route to another node.
 #[derive(Debug)]
 struct Peer {
     mailbox: Arc<Mailbox>,
@@ -67,6 +68,7 @@ struct Peer {
     refusal: Option<Unreported>,
 }
 
+/// The reason for a rejection, until it has been reported.
 type Unreported = Option<String>;
 
 /// The incoming frames of a node. A sender locks only the receiver's queue, once per frame.
@@ -75,24 +77,26 @@ struct Mailbox {
     owner: OnceLock<Identity>,
     is_closed: AtomicBool,
     is_isolated: AtomicBool,
-    mail: Mutex<Mail>,
+    state: Mutex<MailboxState>,
 }
 
+/// The part of a [`Mailbox`] that its mutex guards.
 #[derive(Debug, Default)]
-struct Mail {
-    lanes: [LaneMail; 3],
+struct MailboxState {
+    lanes: [LaneQueue; 3],
     /// Rejections that have not been reported yet.
     refusals: VecDeque<(NodeId, String)>,
     waker: Option<Waker>,
 }
 
+/// The queued frames of 1 lane, with their senders.
 #[derive(Debug, Default)]
-struct LaneMail {
+struct LaneQueue {
     frames: VecDeque<(NodeId, Frame)>,
     bytes: usize,
 }
 
-impl LaneMail {
+impl LaneQueue {
     fn push(&mut self, from: NodeId, frame: Frame) -> Result<(), SendError> {
         if self.bytes + frame.len() > LANE_BYTES_MAX {
             return Err(SendError::Full);
@@ -109,12 +113,12 @@ impl LaneMail {
     }
 }
 
-impl Mail {
+impl MailboxState {
     fn next(&mut self) -> Option<TransportEvent> {
         if let Some((peer, reason)) = self.refusals.pop_front() {
             return Some(TransportEvent::Refused { peer: Some(peer), reason });
         }
-        self.lanes.iter_mut().find_map(LaneMail::pop)
+        self.lanes.iter_mut().find_map(LaneQueue::pop)
     }
 
     fn wake(&mut self) {
@@ -177,24 +181,24 @@ impl Transport for LocalTransport {
         }
         if let Some(unreported) = refusal {
             if let Some(reason) = unreported.take() {
-                let mut mail = lock(&self.inbox.mail);
-                mail.refusals.push_back((to, reason));
-                mail.wake();
+                let mut state = lock(&self.inbox.state);
+                state.refusals.push_back((to, reason));
+                state.wake();
             }
             return Ok(());
         }
-        let mut mail = lock(&mailbox.mail);
+        let mut state = lock(&mailbox.state);
         if !mailbox.is_closed.load(SeqCst) {
-            mail.lanes[lane as usize].push(self.node, frame)?;
-            mail.wake();
+            state.lanes[lane as usize].push(self.node, frame)?;
+            state.wake();
         }
         Ok(())
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        let mut mail = lock(&self.inbox.mail);
-        let Some(next) = mail.next() else {
-            mail.waker = Some(cx.waker().clone());
+        let mut state = lock(&self.inbox.state);
+        let Some(next) = state.next() else {
+            state.waker = Some(cx.waker().clone());
             return Poll::Pending;
         };
         Poll::Ready(next)
@@ -208,7 +212,7 @@ impl Transport for LocalTransport {
 impl Drop for LocalTransport {
     fn drop(&mut self) {
         self.inbox.is_closed.store(true, SeqCst);
-        lock(&self.inbox.mail).lanes = Default::default();
+        lock(&self.inbox.state).lanes = Default::default();
     }
 }
 

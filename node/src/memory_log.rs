@@ -23,6 +23,7 @@ pub struct MemoryLog {
     waker: Option<Waker>,
 }
 
+/// The data of a [`MemoryLog`], shared with its readers.
 #[derive(Debug, Default)]
 struct Contents {
     store: Option<StoreId>,
@@ -32,6 +33,7 @@ struct Contents {
     snapshot: Option<Arc<MemorySnapshot>>,
 }
 
+/// A complete snapshot.
 #[derive(Debug)]
 struct MemorySnapshot {
     mark: SnapshotMark,
@@ -142,6 +144,7 @@ impl LogReader for MemoryReader {
     }
 }
 
+/// The snapshot storage of a [`MemoryLog`]. It keeps only the newest snapshot.
 struct MemorySnapshots(Arc<Mutex<Contents>>);
 
 /// A snapshot that is being written to memory.
@@ -184,6 +187,7 @@ impl SnapshotWriter for Writing {
     }
 }
 
+/// The reader of a [`MemorySnapshot`].
 struct OpenSnapshot(Arc<MemorySnapshot>);
 
 #[async_trait]

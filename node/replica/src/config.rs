@@ -110,7 +110,7 @@ options! {
         seed: Option<u64> = [None] in [0 ..],
     }
     ignored { thrifty: bool = true, }
-    fits Self::fit_each_other;
+    fits Self::check_consistency;
 }
 
 impl NodeConfig {
@@ -151,7 +151,8 @@ impl NodeConfig {
         Ok(self.check_frame(frame_bytes_max)?)
     }
 
-    fn fit_each_other(&self) -> Result<(), OptionError> {
+    /// Checks the constraints between the options.
+    fn check_consistency(&self) -> Result<(), OptionError> {
         let wrong = |option, problem| Err(OptionError::new(option, problem));
         let (min, max) = (self.election_timeout_min, self.election_timeout_max);
         if min / 2 < self.heartbeat {

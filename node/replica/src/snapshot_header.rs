@@ -37,6 +37,7 @@ impl SnapshotHeader {
         Self { time, version, origin: None, has_sessions: true }
     }
 
+    /// Writes the header in the oldest format that can hold it.
     pub(crate) fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let has_agreed = self.version != ClusterVersion::default();
         let format = if has_agreed { WITH_AGREEMENT } else { WITH_SESSIONS };

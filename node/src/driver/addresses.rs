@@ -13,6 +13,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     }
 }
 
+/// Validates and normalizes the new addresses in `admin_request`. `now` is the current membership.
 fn check(
     admin_request: AdminRequest,
     now: &Membership,

@@ -25,6 +25,7 @@ pub(super) struct Batcher {
     wait: Option<Wait>,
 }
 
+/// A wait for more requests that is in progress.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     until: Time,

@@ -184,6 +184,7 @@ impl<S: StateMachine> Inputs<S> {
         !(self.loaded.is_empty() && self.chunk_reports.is_empty())
     }
 
+    /// Receives requests from the handles, and detects that all handles are dropped.
     fn poll_handles(&mut self) {
         if self.abandoned {
             return;

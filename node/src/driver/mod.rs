@@ -174,7 +174,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
     fn collect(&mut self, takes_requests: bool) -> bool {
         // A log has something to report only while it writes or waits for free space.
         let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample).then_some(&mut self.log);
-        // Backpressure: not every engine waits for this node's disk before it sends more. Frames stay with the transport, which has a budget.
+        // Backpressure: not every engine waits for this node's disk before sending more. Frames stay in the transport's bounded queue.
         let transport = (!self.replica.is_log_behind()).then_some(&mut self.transport);
         self.inputs.poll(takes_requests, transport, log)
     }
@@ -232,6 +232,7 @@ impl<S: StateMachine, E: Engine, L: LogStorage, T: Transport> Driver<S, E, L, T>
         Poll::Pending
     }
 
+    /// Returns the monotonic time and the cached wall-clock time.
     fn read_clocks(&mut self) -> (Time, LogTime) {
         let now = self.clock.now();
         if now >= self.wall.1 {

@@ -119,6 +119,7 @@ impl SnapshotIo {
         })
     }
 
+    /// Reads a chunk that fits into a frame. Opens the newest snapshot at the start of a transfer, and closes it after the last chunk.
     async fn read(&mut self, read: ChunkRead) -> Result<Chunk, String> {
         let ChunkRead { to, index, offset } = read;
         if self.sending.get(&to).is_none_or(|reader| Some(reader.mark().index) != index) {
@@ -144,6 +145,7 @@ impl SnapshotIo {
         Ok(Chunk { mark, total, offset, bytes })
     }
 
+    /// Appends a chunk if it is the next chunk, and reports the length written. Makes the snapshot durable once it is complete.
     async fn write(&mut self, write: ChunkWrite) -> Result<ChunkReport, StorageError> {
         let ChunkWrite { from, store, chunk } = write;
         let Chunk { mark, total, offset, bytes } = chunk;

@@ -205,6 +205,7 @@ fn log_end(node: NodeId, cause: &str) {
     }
 }
 
+/// Returns the current status of `replica`.
 pub(crate) fn status_of<E: Engine, P, R>(
     replica: &Replica<E, P, R>,
     connections: Vec<PeerConnection>,

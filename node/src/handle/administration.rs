@@ -142,6 +142,7 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared().ask(Request::Snapshot).await?
     }
 
+    /// Sends an admin request to the driver, and waits for its outcome.
     async fn administer(&self, admin_request: AdminRequest) -> Result<(), Error> {
         let (response, receiver) = oneshot::channel();
         self.shared().send(Request::Administer { admin_request: Box::new(admin_request), response })?;

@@ -78,6 +78,7 @@ impl<S: StateMachine, D> Node<S, D> {
         Ok(info)
     }
 
+    /// Returns the description of a backup of `snapshot`, with checksum 0.
     async fn describe(&self, snapshot: &dyn SnapshotReader) -> Result<BackupInfo, Error> {
         let first_chunk = read_chunk(snapshot, 0).await?;
         let header = SnapshotHeader::read_from(&mut &*first_chunk).map_err(|failure| refused(failure.0))?;
@@ -96,6 +97,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
+/// Reads the chunk at `offset`. Fails if the snapshot ends there.
 async fn read_chunk(snapshot: &dyn SnapshotReader, offset: u64) -> Result<Bytes, Error> {
     let chunk = read(snapshot.read_at(offset, SNAPSHOT_CHUNK_BYTES_MAX)).await?;
     if chunk.is_empty() {

@@ -122,6 +122,7 @@ impl<T: Send + 'static> Budget<T> {
         self.release_own(bytes);
     }
 
+    /// Releases `bytes` of this budget but not of the host's budget, and serves the waiting requests.
     fn release_own(&self, bytes: usize) {
         self.taken.fetch_sub(bytes, SeqCst);
         if self.queued.load(SeqCst) > 0 {

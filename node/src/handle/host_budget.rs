@@ -37,6 +37,7 @@ impl HostBudget {
         self.queued.load(SeqCst) > 0
     }
 
+    /// Acquires `bytes` if they fit, regardless of the queue.
     pub(crate) fn take(&self, bytes: usize) -> bool {
         // A request that is larger than the budget runs alone, instead of waiting forever.
         let with_more =

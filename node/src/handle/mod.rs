@@ -358,6 +358,7 @@ pub(crate) struct Encoded {
     pub(crate) version: u32,
 }
 
+/// Returns the error of [`Node::try_propose`] for a command whose version agreement is pending.
 fn about_to_agree(version: u32) -> Error {
     let reason = format!(
         "the members are about to agree on version {version} of the state machine; try again in a moment"

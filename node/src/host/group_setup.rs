@@ -45,6 +45,7 @@ impl Interned {
         intern(&self.clusters, cluster)
     }
 
+    /// Returns the shared schema of the command type `C`.
     pub(crate) fn schema<C: Payload + 'static>(&self) -> Arc<PayloadSchema> {
         let (mut known, id) = (lock(&self.schemas), TypeId::of::<C>());
         let found = known.iter().find(|(known, _)| *known == id).map(|(_, form)| form.clone());

@@ -189,6 +189,7 @@ impl HostedGroup {
         self.set_quiescent(quiesces.then_some(engine_status.generation));
     }
 
+    /// Records in the mailbox and in the host's counters that the replica is quiescent in `generation`, or awake for `None`.
     fn set_quiescent(&mut self, generation: Option<Generation>) {
         if self.is_quiescent || generation.is_some() {
             self.registration.0.mailbox.set_quiescent(generation);

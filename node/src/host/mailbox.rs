@@ -51,13 +51,13 @@ impl Notices {
 /// The queue of transport events and the pending notices of a group or a channel.
 #[derive(Default, Debug)]
 pub(crate) struct Mailbox {
-    mail: Mutex<Mail>,
+    state: Mutex<MailboxState>,
     notices: AtomicU8,
 }
 
 /// The part of a [`Mailbox`] that its mutex guards.
 #[derive(Default, Debug)]
-struct Mail {
+struct MailboxState {
     arrivals: VecDeque<TransportEvent>,
     bytes: usize,
     waker: Option<Waker>,
@@ -82,45 +82,45 @@ impl Mailbox {
     /// Queues a transport event, unless the limits are exceeded. Drops connection events for a quiescent replica, which has nothing in
     /// flight. `all_bytes` counts the bytes in all mailboxes of the host.
     pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
-        let (mut mail, bytes) = (lock(&self.mail), cost(&arrival));
-        let has_capacity = mail.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
-        let is_needed = mail.quiescent.is_none()
+        let (mut state, bytes) = (lock(&self.state), cost(&arrival));
+        let has_capacity = state.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
+        let is_needed = state.quiescent.is_none()
             || !matches!(arrival, TransportEvent::Connected(_) | TransportEvent::Unreachable(_));
-        if !is_needed || !has_capacity && mail.bytes + bytes > BYTES_MIN {
+        if !is_needed || !has_capacity && state.bytes + bytes > BYTES_MIN {
             return;
         }
         all_bytes.fetch_add(bytes, Ordering::Relaxed);
-        mail.bytes += bytes;
+        state.bytes += bytes;
         if let TransportEvent::Frame { frame, .. } = &mut arrival
-            && mail.arrivals.len() >= SLICES_MAX
+            && state.arrivals.len() >= SLICES_MAX
         {
             frame.head = Bytes::copy_from_slice(&frame.head);
         }
-        mail.arrivals.push_back(arrival);
-        if !std::mem::replace(&mut mail.is_woken, true) {
-            mail.waker.iter().for_each(Waker::wake_by_ref);
+        state.arrivals.push_back(arrival);
+        if !std::mem::replace(&mut state.is_woken, true) {
+            state.waker.iter().for_each(Waker::wake_by_ref);
         }
     }
 
     pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<TransportEvent> {
-        let mut mail = lock(&self.mail);
-        let Some(arrival) = mail.arrivals.pop_front() else {
-            mail.wakes(cx);
+        let mut state = lock(&self.state);
+        let Some(arrival) = state.arrivals.pop_front() else {
+            state.wakes(cx);
             return Poll::Pending;
         };
-        mail.bytes -= cost(&arrival);
+        state.bytes -= cost(&arrival);
         all_bytes.fetch_sub(cost(&arrival), Ordering::Relaxed);
         Poll::Ready(arrival)
     }
 
     /// Frees the unused capacity of the queue.
     pub(crate) fn shrink(&self) {
-        lock(&self.mail).arrivals.shrink_to_fit();
+        lock(&self.state).arrivals.shrink_to_fit();
     }
 
     /// Drops all queued events, and returns their size in bytes.
     pub(crate) fn clear(&self) -> usize {
-        std::mem::take(&mut *lock(&self.mail)).bytes
+        std::mem::take(&mut *lock(&self.state)).bytes
     }
 
     /// Sets notices for the replica's next round, without waking the replica.
@@ -129,26 +129,29 @@ impl Mailbox {
     }
 
     pub(crate) fn wake(&self) {
-        lock(&self.mail).waker.iter().for_each(Waker::wake_by_ref);
+        lock(&self.state).waker.iter().for_each(Waker::wake_by_ref);
     }
 
     /// Marks the group as queued for a wake-up. Returns `false` if it was already queued.
     pub(crate) fn queue_for_waking(&self) -> bool {
-        !std::mem::replace(&mut lock(&self.mail).is_queued, true)
+        !std::mem::replace(&mut lock(&self.state).is_queued, true)
     }
 
     /// Wakes a group that was queued for a wake-up.
     pub(crate) fn wake_queued(&self) {
-        lock(&self.mail).is_queued = false;
+        lock(&self.state).is_queued = false;
         self.wake();
     }
 
     pub(crate) fn is_replica(&self) -> bool {
-        lock(&self.mail).is_replica
+        lock(&self.state).is_replica
     }
 
     pub(crate) fn for_replica() -> Self {
-        Self { mail: Mutex::new(Mail { is_replica: true, ..Mail::default() }), ..Self::default() }
+        Self {
+            state: Mutex::new(MailboxState { is_replica: true, ..MailboxState::default() }),
+            ..Self::default()
+        }
     }
 
     pub(crate) fn take_notices(&self) -> Notices {
@@ -159,24 +162,24 @@ impl Mailbox {
     }
 
     pub(crate) fn set_removed_record(&self, leader: NodeId, confirmed_at: Time) {
-        lock(&self.mail).removed_record = Some((leader, confirmed_at));
+        lock(&self.state).removed_record = Some((leader, confirmed_at));
         self.notify(Notices::CHECK);
     }
 
     pub(crate) fn take_removed_record(&self) -> Option<(NodeId, Time)> {
-        lock(&self.mail).removed_record.take()
+        lock(&self.state).removed_record.take()
     }
 
     pub(crate) fn quiescent(&self) -> Option<Generation> {
-        lock(&self.mail).quiescent
+        lock(&self.state).quiescent
     }
 
     pub(crate) fn set_quiescent(&self, generation: Option<Generation>) {
-        lock(&self.mail).quiescent = generation;
+        lock(&self.state).quiescent = generation;
     }
 }
 
-impl Mail {
+impl MailboxState {
     fn wakes(&mut self, cx: &Context<'_>) {
         self.is_woken = false;
         self.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());

@@ -47,6 +47,7 @@ impl Bundles {
         &mut self.open
     }
 
+    /// Finishes the open bundle with `body` as the body of its last frame.
     fn close(&mut self, body: Bytes) {
         if !self.open.is_empty() {
             // Copy to an exact-size allocation, so that the buffer is reused.
@@ -67,6 +68,7 @@ impl Outbox {
         }
     }
 
+    /// Adds a group's frame to the open bundle of `lane`.
     pub(crate) fn push(&mut self, group: GroupId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         // Control frames are still sent, because they detect that the peer is reachable again.
         if self.is_unreachable && lane != Lane::Control {

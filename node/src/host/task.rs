@@ -64,6 +64,7 @@ impl Task {
         }
     }
 
+    /// Runs the host until it ends, and then closes its transport and its storage. A panic stops all groups.
     pub(crate) async fn run(mut self) {
         let (state, shared) = (self.state.clone(), self.state.shared.clone());
         if let Err(panic) = AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
@@ -346,6 +347,7 @@ impl Task {
         }
     }
 
+    /// Asks all groups to stop, once.
     fn stop_all(&mut self) {
         if !std::mem::replace(&mut self.has_stopped_all, true) {
             let state = self.state.clone();

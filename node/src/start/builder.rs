@@ -123,6 +123,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         builder
     }
 
+    /// Rebuilds the builder with another engine type, and with the storage and the transport that `parts` returns.
     fn with<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
         let Self { cluster, node, members, machine, storage, transport, group_setup, .. } = self;
         let Self { clock, config, engine_options, joins, verifies_snapshots, by_default, .. } = self;

@@ -143,6 +143,7 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
     }
 }
 
+/// Attaches the storage and the transport, and spawns the host's task. It is not generic, so it is compiled once.
 fn start(
     setup: HostSetup,
     engine: consensus_api::EngineName,

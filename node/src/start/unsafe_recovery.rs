@@ -67,6 +67,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
             .map_err(|failure| refuse(node, failure.0))?
     }
 
+    /// Attaches the log, and determines its last index, its commit index and its membership.
     async fn read(name: ClusterName, node: NodeId, mut log: L) -> Result<Self, StartError> {
         let mut recovered = log.attach(&identity(&name, node, E::NAME))?;
         let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
@@ -189,6 +190,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         }
     }
 
+    /// Checks the operator's confirmation and the new cluster's name, and that the survivor has entries.
     fn check(&self, new_cluster: &NewCluster, loss_accepted_of: StoreId) -> Result<(), StartError> {
         if loss_accepted_of != self.store {
             let store = self.store;

@@ -36,6 +36,7 @@ pub(crate) struct Pool {
     job_queued: Condvar,
 }
 
+/// The job queue and the thread counts of a [`Pool`].
 #[derive(Default)]
 struct State {
     jobs: VecDeque<Job>,
@@ -92,6 +93,7 @@ impl Pool {
         state.threads += usize::from(started.is_ok());
     }
 
+    /// The main loop of a pool thread.
     fn serve(&self) {
         let _guard = self.runtime.enter();
         let mut state = lock(&self.state);

@@ -90,6 +90,7 @@ impl<S: StateMachine> Applier<S> {
         if is_from_bootstrap { self.version.highest(ClusterVersion::BOOTSTRAPPED) } else { self.version }
     }
 
+    /// Returns the header for a snapshot of the current state. It includes the origin only if all members support cluster IDs.
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         let version = self.version_with_origin();
         let origin = self.origin.get().copied().filter(|_| version.has_cluster_ids());
@@ -152,6 +153,7 @@ impl<S: StateMachine> Applier<S> {
         InitialState { index: self.applied, content, stored: self.stored_digest }
     }
 
+    /// Returns the digest of the log time, the sessions and the canonical encoding of the state.
     fn content_digest(&self) -> Result<[u8; 16], Failure> {
         let mut digest = Digesting::new(());
         io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;

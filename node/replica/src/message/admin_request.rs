@@ -241,13 +241,14 @@ pub(crate) fn check_addresses(changed: &Membership, before: &Membership) -> Resu
         };
         let there = |other: &NodeId| *other != node && changed.address(*other) == Some(address);
         if let Some(other) = changed.members().find(there) {
-            return Err(at_the_same_place(node, other, address));
+            return Err(duplicate_address(node, other, address));
         }
     }
     Ok(())
 }
 
-fn at_the_same_place(node: NodeId, other: NodeId, address: &str) -> String {
+/// Returns the error message for giving `node` the address that `other` has.
+fn duplicate_address(node: NodeId, other: NodeId, address: &str) -> String {
     format!(
         "node {other} is found at {address}; give node {node} the address at which it listens itself, or remove or move node {other} first"
     )

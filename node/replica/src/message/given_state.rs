@@ -17,6 +17,7 @@ pub(crate) struct GivenState {
 }
 
 impl GivenState {
+    /// Computes the checksum of `snapshot`.
     pub(crate) fn of(snapshot: impl Snapshot) -> io::Result<Self> {
         let mut checksum = Checksum { state: Self::default(), is_blank: true };
         snapshot.write_to(&mut checksum)?;

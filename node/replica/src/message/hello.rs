@@ -20,6 +20,7 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
+    /// Encodes the hello: 1 byte of flags, the optional origin, and the optional initial state.
     pub(crate) fn attachment(&self) -> Attachment {
         let mut out = BytesMut::new();
         out.put_u8(u8::from(self.is_empty) | u8::from(self.is_ready) << 1);

@@ -147,6 +147,7 @@ impl<M: Message> PeerMessage<M> {
         matches!(self, Self::Version { .. } | Self::PayloadSchema(_) | Self::MembersWanted | Self::Members(_))
     }
 
+    /// Returns the first byte of the encoding. Messages that are encoded as a verdict share kind 11.
     const fn kind(&self) -> u8 {
         match self {
             Self::Engine(_) => 1,

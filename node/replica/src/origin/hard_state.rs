@@ -66,6 +66,7 @@ impl StoredOrigin {
     }
 }
 
+/// Returns the hard state that holds `origin` and the engine's hard state, in the format that the module describes.
 fn wrap(origin: &Origin, of_engine: Option<&Bytes>) -> Bytes {
     let mut out = BytesMut::from(&MAGIC[..]);
     origin.encode(&mut out);
@@ -75,6 +76,7 @@ fn wrap(origin: &Origin, of_engine: Option<&Bytes>) -> Bytes {
     Bytes::copy_from_slice(&out)
 }
 
+/// Splits the origin off the hard state in `summary`, and leaves the engine's hard state there.
 fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, TryGetError> {
     let Some(state) = summary.hard_state.take_if(|state| state.starts_with(MAGIC)) else { return Ok(None) };
     let mut rest = state.slice(MAGIC.len()..);

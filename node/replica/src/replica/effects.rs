@@ -61,6 +61,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Executes and clears all effects of the engine's last step.
     fn execute_effects(&mut self) {
         self.log.take_writes(&mut self.effects, &mut self.cx.origin);
         if let Some(mark) = self.effects.restore.take() {
@@ -107,6 +108,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.out.apply.push(ApplyWork::Restore(mark));
     }
 
+    /// Routes the outcome of a proposal to the admin requests, to this node's proposals, or to the node that forwarded it.
     fn proposal_outcome(&mut self, proposal: ProposalId, outcome: Outcome) {
         if AdminRequests::is_admin_request(proposal) {
             self.members.change_ended(proposal, outcome, self.engine.membership(), &mut self.cx);
@@ -117,6 +119,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Sends an engine message with the entries that it names. Starts a disk read instead if the entries are not cached.
     fn send(&mut self, outgoing: Outgoing<E::Message>) {
         let to = outgoing.to;
         let own = to == self.cx.identity.node;

@@ -59,10 +59,12 @@ struct Peer {
 }
 
 impl History {
+    /// Returns whether this incarnation has recovered or asserted `state`.
     fn explains(&self, state: DurableState) -> bool {
         state <= self.recovered || (self.first..=self.last).contains(&state)
     }
 
+    /// Extends the history to include `state`.
     fn assert(&mut self, state: DurableState) {
         if state > self.recovered {
             self.first = if self.first > self.recovered { self.first.min(state) } else { state };
@@ -168,6 +170,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.stop(rolled_back(self.cx.identity.node, history.recovered, witness, seen));
     }
 
+    /// Sends this node's history to `to`, after extending it to the durable commit index.
     #[cold]
     fn send_history(&mut self, to: NodeId) {
         let Some(history) = &mut self.rollback.history else { return };
@@ -194,6 +197,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         peer
     }
 
+    /// Returns the record of `node`. Before it creates a record, it drops the records of former members.
     #[inline]
     fn rollback_peer(&mut self, node: NodeId) -> &mut Peer {
         let peers = &mut self.rollback.peers;
@@ -205,6 +209,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 }
 
+/// Sends a `DurableStates` message with `states` of `store`.
 fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Context) {
     let mut body = Vec::with_capacity(size_of_val(states));
     for state in states {
@@ -223,6 +228,7 @@ fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
     Some(states)
 }
 
+/// Returns the stop cause for a node whose disk was rolled back.
 fn rolled_back(node: NodeId, recovered: DurableState, witness: NodeId, seen: DurableState) -> String {
     let describe = |DurableState { generation, index }| match index {
         Index::ZERO | Index(u64::MAX) => format!("term or ballot {}", generation.round),

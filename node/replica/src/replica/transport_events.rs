@@ -54,6 +54,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Decodes a frame from `from`, and dispatches its message.
     pub(super) fn frame(&mut self, from: NodeId, frame: Frame) {
         let (store, message, attachment) = match PeerMessage::open(frame) {
             Ok(opened) => opened,
@@ -235,6 +236,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a rollback, or if the disk is full.
     fn engine_message(&mut self, from: NodeId, store: StoreId, message: E::Message, attachment: Attachment) {
         if !self.witness(from, store, &message) {
             return;
@@ -249,6 +251,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Handles the proposals in a `Forward` message.
     fn forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
         if let Some(mut entries) = self.decode(from, attachment) {
             for entry in entries.drain(..) {

@@ -80,6 +80,7 @@ impl SessionsSnapshot {
 const SESSION_BYTES: usize = 8 + 4 + 8 + 8 + 8 + 4;
 const RESPONSE_BYTES: usize = 8 + 4;
 
+/// Returns the encoded length of `session` in bytes.
 fn stored_len(session: &Session) -> usize {
     let response_len = |response: &CachedResponse| match response {
         CachedResponse::Response(response) => RESPONSE_BYTES + response.len(),

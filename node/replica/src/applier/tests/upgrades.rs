@@ -74,8 +74,8 @@ fn agreed_version_applies_from_next_entry_and_after_restore() {
 fn agreed_version_unsupported_fails_apply_and_restore() {
     let mut old = applier(1);
     let failure = old.apply(&agreeing(1, 2), drop).unwrap_err();
-    let words = "as entry 1 says, and this node runs version 1; start it with version 2 or a later one";
-    assert!(failure.0.contains(words), "{failure}");
+    let expected = "as entry 1 says, and this node runs version 1; start it with version 2 or a later one";
+    assert!(failure.0.contains(expected), "{failure}");
     let mut new = applier(2);
     new.apply(&agreeing(1, 2), drop).unwrap();
     let (mark, bytes) = written(&new);

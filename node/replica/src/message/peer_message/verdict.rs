@@ -29,6 +29,7 @@ impl StoreVerdict {
     }
 }
 
+/// Encodes a verdict: 1 byte for the kind, and 16 bytes for a store ID or an index.
 pub(super) fn put(out: &mut BytesMut, verdict: StoreVerdict) {
     let (kind, store) = match verdict {
         StoreVerdict::Bootstrapping => (1, StoreId::default()),
@@ -41,6 +42,7 @@ pub(super) fn put(out: &mut BytesMut, verdict: StoreVerdict) {
     out.put_u128_le(store.0);
 }
 
+/// Decodes a verdict.
 pub(super) fn get(from: &mut Bytes) -> Result<StoreVerdict, MessageError> {
     match (from.try_get_u8()?, StoreId(from.try_get_u128_le()?)) {
         (2, store) => Ok(StoreVerdict::KnownBy(store)),

@@ -121,6 +121,7 @@ impl ApplyQueue {
         self.bytes_max = bytes_max;
     }
 
+    /// Schedules a snapshot with minimal retention, if automatic snapshots are enabled and no snapshot is in progress.
     pub(crate) fn want_compaction(&mut self) {
         if self.takes_snapshots() && !self.snapshotting && self.applied.0 > 0 {
             self.compaction = Compaction::Wanted;
@@ -214,6 +215,7 @@ impl ApplyQueue {
         self.entries_since = 0;
     }
 
+    /// Returns whether the options, a request, a new member or a compaction require a snapshot, and no snapshot is in progress.
     pub(crate) fn is_snapshot_due(&self) -> bool {
         let NodeConfig { snapshot_every_bytes, snapshot_every_entries, .. } = *self.config;
         let by_entries = snapshot_every_entries > 0 && self.entries_since >= snapshot_every_entries;
@@ -284,6 +286,7 @@ impl ApplyQueue {
         }
     }
 
+    /// Returns the first index to retain according to `keep_bytes`, and to `keep_bytes_max` for members that need the log from `needed` on.
     fn tail_from(&mut self, index: Index, needed: Index) -> Index {
         let NodeConfig { keep_bytes, keep_bytes_max, .. } = *self.config;
         let usual = if self.compaction == Compaction::Begun {

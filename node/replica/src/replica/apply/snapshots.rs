@@ -47,8 +47,8 @@ impl Apply {
     #[cold]
     fn complete_covered(&mut self, cx: &mut Context) {
         let snapshot = self.snapshot;
-        let answered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
-        cx.actions.extend(answered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
+        let covered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
+        cx.actions.extend(covered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
     }
 
     /// Fails all pending snapshot requests with `error`.

@@ -28,6 +28,7 @@ impl Cache {
         self.bytes
     }
 
+    /// Inserts `entry`, and replaces any entry at the same index.
     pub(crate) fn put(&mut self, entry: Entry) {
         if self.slots.is_empty() {
             self.base = entry.index;
@@ -54,6 +55,7 @@ impl Cache {
         }
     }
 
+    /// Removes all entries from `from` on.
     pub(crate) fn truncate_from(&mut self, from: Index) {
         let keep = from.0.saturating_sub(self.base.0) as usize;
         while self.slots.len() > keep {
@@ -61,6 +63,7 @@ impl Cache {
         }
     }
 
+    /// Removes all entries up to `upto`.
     pub(crate) fn compact(&mut self, upto: Index) {
         while !self.slots.is_empty() && self.base <= upto {
             self.drop_first();

@@ -35,6 +35,7 @@ impl DiskSpaceMonitor {
         self.disk_space != DiskSpace::Spent || !entries.iter().any(is_large)
     }
 
+    /// Records the log's free space, and warns the operator about a change.
     pub(crate) fn set_disk_space(&mut self, disk_space: DiskSpace, cx: &mut Context) {
         if self.disk_space == disk_space {
             return; // the common case

@@ -154,6 +154,7 @@ impl Timekeeper {
         }
     }
 
+    /// Sets log time from the reports until it has settled. Afterwards, slews or steps it towards the median.
     #[cold]
     fn correct(&mut self, now: Time, wall: LogTime, members: &Membership, timeout: Duration) {
         let passed = now.since(self.corrected);

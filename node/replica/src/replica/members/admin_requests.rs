@@ -151,6 +151,7 @@ impl AdminRequests {
         self.pending.len() < PENDING_MAX
     }
 
+    /// Queues a request without checking it. The caller ensures that there is capacity.
     pub(crate) fn queue(&mut self, request: AdminRequest, is_forced: bool, ticket: u64, cx: &Context) {
         debug_assert!(self.has_capacity(), "more admin requests wait than a node may have");
         let timeout = match request {
@@ -193,6 +194,7 @@ impl AdminRequests {
         open.map(|(sequence, _)| *sequence).collect()
     }
 
+    /// Fails the requests whose deadline for a leader or for an outcome has passed.
     fn fail_timed_out(&mut self, removed: Option<Index>, cx: &mut Context) {
         let no_leader = Error::NoLeader { waited: cx.config.request_deadline, removed };
         let is_cut_off = cx.now >= self.leaderless_deadline;

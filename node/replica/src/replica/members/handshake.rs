@@ -27,6 +27,7 @@ pub(crate) enum Relation {
 pub(crate) type Handshakes = BTreeMap<NodeId, (StoreId, Relation)>;
 
 impl<O: Clone> Members<O> {
+    /// Returns this node's hello.
     fn hello(&self, cx: &Context) -> Hello {
         let has_members =
             self.bootstrap.is_none() && self.removal.members_as_of().1.members().next().is_some();

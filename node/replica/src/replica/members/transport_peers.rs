@@ -75,6 +75,7 @@ impl TransportPeers {
         }
     }
 
+    /// Appends the transport actions for changed addresses and stores, and for removed members whose time is over.
     #[cold]
     fn apply_changes(&mut self, now: Time, members: &Membership, commit: Index, actions: &mut Vec<Action>) {
         self.logged.take_if(|(index, _)| *index <= commit);

@@ -253,6 +253,7 @@ impl Versions {
         self.seek_agreement(members, is_bootstrapping, cx)
     }
 
+    /// The slow path of [`exchange`](Self::exchange), for a node that runs a version above the agreed version.
     #[cold]
     fn seek_agreement(
         &mut self,
@@ -283,6 +284,7 @@ impl Versions {
         self.next_agreement(members, cx)
     }
 
+    /// Returns the version to propose, if this node is the proposer, no proposal is in flight, and all reports are recent.
     fn next_agreement(&mut self, members: &Membership, cx: &Context) -> Option<ClusterVersion> {
         let me = cx.identity.node;
         let proposes = match cx.engine_status.role {

@@ -90,6 +90,7 @@ impl<P> Proposals<P> {
         }
     }
 
+    /// Queues a client's command, which times out after the request timeout.
     pub(crate) fn push(&mut self, now: Time, command: QueuedCommand, ticket: P) {
         let deadline = now + self.deadline;
         self.next_expiry = self.next_expiry.min(deadline);
@@ -164,6 +165,7 @@ impl<P> Proposals<P> {
         Some(entry)
     }
 
+    /// Takes the next batch of client commands. An internal proposal is taken only if no client command is queued.
     fn next_batch(&mut self) -> Option<PendingBatch<P>> {
         let batch = self.queue.next(self.entry_bytes_max).or_else(|| self.next_internal())?;
         self.order += 1;
@@ -219,6 +221,7 @@ impl<P> Proposals<P> {
         self.end_unknown(|pending| pending.generation < generation, LEADER_LOST);
     }
 
+    /// Fails the batches in flight that `ends` selects with an unknown outcome.
     fn end_unknown(&mut self, ends: impl Fn(&PendingBatch<P>) -> bool, reason: &'static str) {
         for (_, pending) in self.in_flight.take_where(ends) {
             let mut is_retried = false; // the batch may have taken effect

@@ -161,6 +161,7 @@ impl QueuedCommand {
         }
     }
 
+    /// Returns the size in an entry, including length prefixes but not the session operation.
     const fn bytes(&self) -> usize {
         match self {
             Self::Command(command) | Self::InSession(_, command) => command.len() + 4,
@@ -168,17 +169,19 @@ impl QueuedCommand {
         }
     }
 
-    fn has(&self, is_meant: impl Fn(&[u8]) -> bool) -> bool {
+    /// Returns whether `selects` matches any client command in this request.
+    fn has(&self, selects: impl Fn(&[u8]) -> bool) -> bool {
         match self {
-            Self::Command(command) => is_meant(command),
-            Self::InSession(op, command) => matches!(**op, SessionOp::Command { .. }) && is_meant(command),
+            Self::Command(command) => selects(command),
+            Self::InSession(op, command) => matches!(**op, SessionOp::Command { .. }) && selects(command),
             Self::Batch(count, body) => {
                 client_commands(EntryKind::Commands, Commands::new(*count, body.clone()))
-                    .any(|it| is_meant(&it))
+                    .any(|it| selects(&it))
             }
         }
     }
 
+    /// Appends this request to the body of an entry.
     fn put(&self, body: &mut BytesMut) -> Result<(), RecordError> {
         match self {
             Self::Command(command) => Commands::push(body, command),

@@ -79,12 +79,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.chunk_written(from, index, total);
     }
 
+    /// Handles a peer's acknowledgement of a snapshot chunk.
     pub(crate) fn chunk_taken(&mut self, from: NodeId, index: Index, offset: u64) {
         if self.transfers.acknowledged(from, index, offset, &mut self.cx) {
             self.end_transfer(from, Some(index));
         }
     }
 
+    /// Resends the chunks that have timed out, ends failed transfers, and checks the delegated transfers.
     #[cold]
     pub(crate) fn retry_transfers(&mut self) {
         // If the log may have holes, any member sends to any other member, and the leader itself may lag the most.

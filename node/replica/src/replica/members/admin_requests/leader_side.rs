@@ -71,6 +71,7 @@ impl<O> Members<O> {
         }
     }
 
+    /// Caches the outcome of a forwarded request, and sends it to the requesting node.
     fn send_outcome(
         &mut self,
         request: ProposalId,

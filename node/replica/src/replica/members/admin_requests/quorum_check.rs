@@ -167,6 +167,7 @@ fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     majority(voters).max(if exceeds_majority { configured.min(voters) } else { 0 })
 }
 
+/// Returns the error message for a change whose new `voters` have no reachable majority.
 fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
     let named = names(unreachable);
     let (node, does, it) =

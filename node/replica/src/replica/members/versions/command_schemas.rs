@@ -144,6 +144,7 @@ impl CommandSchemas {
         self.peers.values().any(|peer| !peer.is_unreachable && self.reads(peer).is_none())
     }
 
+    /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters with a known schema count.
     fn verdict(&self, me: NodeId, voters: &[NodeId], has_waited: bool) -> Verdict {
         let (alike, others) = self.split_voters(me, voters);
         let unknown = voters.len() - alike - others.len();

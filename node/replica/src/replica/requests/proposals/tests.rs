@@ -85,8 +85,8 @@ fn batched_commands_time_out_individually() {
         proposals.failed
     );
     assert_eq!(proposals.next_expiry(), at(1_600));
-    let answered = [None, Some("second"), Some("third")];
-    assert!(proposals.take(entry.proposal).eq(answered), "the first response goes to no other client");
+    let expected = [None, Some("second"), Some("third")];
+    assert!(proposals.take(entry.proposal).eq(expected), "the first response goes to no other client");
 }
 
 #[test]
