@@ -117,6 +117,11 @@ impl ApplyQueue {
             && !self.is_snapshot_due()
     }
 
+    /// Replaces the options with an equal value that other groups share.
+    pub(crate) fn share_config(&mut self, config: Arc<NodeConfig>) {
+        self.config = config;
+    }
+
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
     }
