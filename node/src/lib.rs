@@ -53,6 +53,7 @@ mod handle;
 mod host;
 mod local_network;
 mod lock;
+pub mod low_level;
 mod memory_log;
 mod metrics;
 mod readiness;
@@ -71,10 +72,16 @@ pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
+#[doc(inline)]
 pub use replica::{
-    Action, AdminRequest, Applier, ApplyOn, ApplyWork, Chunk, ChunkRead, ChunkWrite, ClusterVersion, Load,
-    LoadPurpose, NodeConfig, OutgoingFrame, Outputs, PointInTime, ReadLevel, Removal, Replica, ReplicaSetup,
-    Reply, SessionAnswer, SnapshotSource, Status, StoreRefusal, Tickets, Upgrade, describe,
+    AdminRequest, ApplyOn, ClusterVersion, NodeConfig, ReadLevel, Removal, SessionAnswer, SnapshotSource,
+    Status, StoreRefusal, Upgrade,
+};
+// The released paths of the items in `low_level`.
+#[doc(hidden)]
+pub use replica::{
+    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
+    PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "released names")]
