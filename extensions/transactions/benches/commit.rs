@@ -1,10 +1,10 @@
-//! What a transaction costs beside a write: three hosts in this process, each with `SharedFileLog` and TCP.
+//! Benchmark of a transaction against a plain write: 3 hosts in this process, each with `SharedFileLog` and TCP.
 //!
-//! The write puts the same key and value into a partitioned map without transactions, on three other hosts. The least that a write can
-//! cost is measured too: a number is added in a group without partitions.
+//! The plain write puts the same key and value into a partitioned map without transactions, on 3 other hosts. The lower bound for a write
+//! is measured too: an addition in a group without partitions.
 //!
-//! `cargo bench -p quorate-transactions --bench commit`; with `-- --short` it only shows that it runs. All kinds take turns, round after
-//! round, so that whatever else the machine does slows them alike. Every client is on the host that leads its groups.
+//! Run `cargo bench -p quorate-transactions --bench commit`; `-- --short` is a smoke test. The workloads are interleaved in short slices,
+//! so that other load on the machine slows all of them equally. Every client runs on the host that leads its groups.
 
 use std::error::Error;
 use std::path::Path;
@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 const HOSTS: [u64; 3] = [1, 2, 3];
-/// The groups of each kind that one host leads.
+/// Number of groups of each kind that the clients' host leads.
 const GROUPS: usize = 8;
 const WIDTHS: [usize; 4] = [1, 2, 4, GROUPS];
 
@@ -42,7 +42,7 @@ impl StateMachine for Counter {
     snapshot_with_serde!(nonblocking);
 }
 
-/// Keys and values, without versions or locks.
+/// The baseline: a partitioned map without versions or locks.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Values(OrdMap<String, u64>);
 
@@ -83,15 +83,15 @@ impl Partition for Values {
     }
 }
 
-/// What one client does again and again.
+/// The operation that a client repeats.
 #[derive(Clone)]
 enum Work {
     Add(Node<Counter>),
-    /// Writes each key, one after the other.
+    /// Writes the keys sequentially, without a transaction.
     Write(Partitions<Values>, Vec<String>),
-    /// Writes each key: a transaction that is nothing but its commit.
+    /// Writes all keys in a transaction without reads.
     Put(Table, Vec<String>),
-    /// Reads each key, and writes it back with one more.
+    /// Increments all keys in a read-modify-write transaction.
     Count(Table, Vec<String>),
 }
 
@@ -132,7 +132,7 @@ impl Work {
     }
 }
 
-/// Clients that work at once, and what they have measured so far.
+/// A set of concurrent clients, and their measurements.
 struct Series {
     clients: Vec<Work>,
     latencies: Vec<Duration>,
@@ -176,10 +176,11 @@ async fn hosts(folder: &Path) -> Result<Vec<Host<Raft>>> {
     Ok(hosts)
 }
 
-/// Of so many groups, one host leads at least [`GROUPS`].
+/// Number of groups that guarantees that some host leads at least [`GROUPS`].
 const GROUPS_STARTED: u32 = (HOSTS.len() * GROUPS) as u32;
 
-/// The host that leads most partitions, a key in each of [`GROUPS`] of these, and the partitions of all hosts.
+/// Starts partitions on all hosts. Returns the index of the host that leads most partitions, a key in each of [`GROUPS`] partitions that
+/// the host leads, and the handles of all hosts.
 async fn partitioned<S: Partition + Default>(
     hosts: &[Host<Raft>],
 ) -> Result<(usize, Vec<String>, Vec<Partitions<S>>)> {
@@ -193,7 +194,7 @@ async fn partitioned<S: Partition + Default>(
     Ok((here, keys.get(..GROUPS).ok_or("some partitions have no leader")?.to_vec(), partitions))
 }
 
-/// The members of a group without partitions, the leader first.
+/// Starts a group without partitions. Returns its members, the leader first.
 async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
     let start = |host: &Host<Raft>| host.group(1, HOSTS, Counter(0)).start();
     let mut members = hosts.iter().map(start).collect::<std::result::Result<Vec<_>, _>>()?;
@@ -202,13 +203,13 @@ async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
     Ok(members)
 }
 
-/// Commits in partitions whose history and outcomes are at their limits, as in a table that has run for long: each pays for collecting
-/// what an earlier one left.
+/// Returns a workload on partitions whose history and outcomes are at their size limits, as in a long-running table. Each commit
+/// therefore pays for garbage collection.
 async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: bool) -> Result<Work> {
     let mut config = TableConfig::default();
     (config.history_bytes_max, config.outcome_bytes_max) = (1 << 20, 1 << 20);
     let work = Work::Put(Table::with_config(tablets.clone(), config)?, keys.to_vec());
-    // A version and an outcome count as 160 bytes at least.
+    // A version and an outcome each count as at least 160 bytes.
     for _ in 0..if is_short { 0 } else { (1 << 20) / 160 } {
         work.once().await?;
     }
@@ -232,7 +233,6 @@ async fn main() -> Result<()> {
     let write = |keys: &[String]| Work::Write(values[there].clone(), keys.to_vec());
     let count = |keys: &[String]| Work::Count(tables[here].clone(), keys.to_vec());
     let put = |keys: &[String]| Work::Put(tables[here].clone(), keys.to_vec());
-    // These use six partitions at most. With eight awake, the table's hosts would count as busy and sync less than those of the writes.
     let mut singles = [
         ("a write to one partition", write(&plain_keys[..1])),
         ("an addition in a group without partitions", Work::Add(counters[0].clone())),
@@ -265,7 +265,7 @@ async fn take_turns(mut all: Vec<&mut Series>, rounds: usize, turn_ms: u64) -> R
         for series in &mut all {
             series.turn(Duration::from_millis(turn_ms)).await?;
         }
-        // A turn leaves timers and chores behind, so no kind is to follow the same one each time.
+        // A slice leaves timers and lock resolutions behind, so shuffle to vary which workload inherits them.
         all.sort_by_cached_key(|_| prng.roll());
     }
     for series in all {

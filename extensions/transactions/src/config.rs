@@ -8,28 +8,28 @@ use crate::protocol::Limits;
 use crate::time::millis;
 
 options! {
-    /// The options of a [`Table`](crate::Table). Give all hosts the same.
+    /// The options of a [`Table`](crate::Table). Use the same values on all hosts.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TableConfig {
-        /// How long a transaction or a read is tried.
+        /// Timeout of a transaction or a read, including all retries.
         request_deadline: Duration = [10 s] in [2 ms ..= 24 h],
-        /// How long a host watches a lock whose transaction is undecided before it aborts that transaction. Shorter than
-        /// `request_deadline`, and well above the time of two writes.
+        /// Time that a host waits for the lock of an undecided transaction before it aborts that transaction. Must be shorter than
+        /// `request_deadline`, and should be well above the latency of 2 writes.
         lock_timeout: Duration = [2 s] in [1 ms ..= 24 h],
-        /// Whether commits and reads are answered only once their time is certainly past, which orders all of them in real time. Every
-        /// host needs it, and a clock with a [bound](consensus_api::Clock::wall_bound).
+        /// Enables the clock-bound wait (commit wait): commits and reads return only once their timestamp is certainly in the past, which
+        /// orders them in real time. Every host needs this option, and a clock with a [bound](consensus_api::Clock::wall_bound).
         clock_bound_wait: bool = [false] in [any],
-        /// How far a time may be ahead of a partition's log time, unless another partition has accepted it.
+        /// Maximum lead of a timestamp over a partition's log time. Does not apply to timestamps that another partition has accepted.
         clock_ahead_max: Duration = [10 s] in [1 ms ..= 24 h],
-        /// How long a version is kept after it was replaced.
+        /// Time for which a version is kept after it was replaced.
         history_retention: Duration = [1 min] in [1 ms ..= 10_000 days],
-        /// What such versions may take in one partition; beyond it the oldest go early.
+        /// Maximum bytes of replaced versions in one partition. Above this limit the oldest versions are collected early.
         history_bytes_max: u64 = [64 MiB] in [1 KiB ..],
-        /// How long the outcome of a transaction is remembered; then names of its age expire. Longer than `request_deadline`.
+        /// Time for which the outcome of a transaction is kept. Older transaction names expire. Must be longer than `request_deadline`.
         outcome_retention: Duration = [10 min] in [3 ms ..= 10_000 days],
-        /// What outcomes may take in one partition; beyond it the oldest names expire early.
+        /// Maximum bytes of outcomes in one partition. Above this limit the oldest transaction names expire early.
         outcome_bytes_max: u64 = [64 MiB] in [1 MiB ..],
-        /// For simulators: replaces the system's random numbers. No two tables may ever have the same, not even after a restart.
+        /// Seed that replaces the system's random numbers, for simulators. No 2 tables may ever use the same seed, not even after a restart.
         seed: Option<u64> = [None] in [0 ..],
     }
     fits Self::fits;

@@ -1,4 +1,4 @@
-//! [`Error`]: why a transaction or a read has no result.
+//! [`Error`]: the errors of transactions and reads.
 
 use std::fmt;
 
@@ -7,59 +7,59 @@ use thiserror::Error;
 use crate::name::TransactionName;
 use crate::time::{ClockAhead, HybridTime};
 
-/// A transaction or a read failed. Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the call have changed something.
+/// The error of a transaction or a read. Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the call have changed something.
 ///
-/// An error speaks of the call that returns it. What an earlier call under the same name did, [`Table::outcome`](crate::Table::outcome)
-/// tells.
+/// An error describes only the call that returns it. [`Table::outcome`](crate::Table::outcome) returns the outcome of an earlier call
+/// under the same name.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Other transactions were in the way until the time was up.
+    /// The transaction conflicted with other transactions until its timeout.
     #[error("other transactions kept changing or locking its keys; it did not happen, try again")]
     Conflict,
-    /// A partition did not answer in time.
+    /// A partition did not respond in time.
     #[error("a partition is unavailable ({reason}); it did not happen, try again")]
     Unavailable {
-        /// What was tried last, and failed.
+        /// The last failure.
         reason: String,
     },
-    /// **It may have committed, or may still commit.** Ask any host by its name: [`Table::outcome`](crate::Table::outcome), or
-    /// [`Table::transact_as`](crate::Table::transact_as) to have it run if it has not.
+    /// **The transaction may have committed, or may still commit.** On any host, pass its name to [`Table::outcome`](crate::Table::outcome),
+    /// or to [`Table::transact_as`](crate::Table::transact_as) to run it unless it has committed.
     #[error("the outcome of transaction {name} is unknown; it may have happened, ask again by that name")]
     OutcomeUnknown {
-        /// The transaction.
+        /// The name of the transaction.
         name: TransactionName,
     },
-    /// Nothing has committed under this name, and nothing will: its outcome was asked for, or its closure has failed.
+    /// Nothing has committed under this name, and nothing will: its outcome was requested, or its closure failed.
     #[error("transaction {name} was withdrawn; it did not happen, run it under a new name")]
     Withdrawn {
-        /// The transaction.
+        /// The name of the transaction.
         name: TransactionName,
     },
-    /// The name is older than what its partition remembers. An earlier call under it may have committed.
+    /// The name has expired: its partition keeps no outcomes of that age. An earlier call under the name may have committed.
     #[error(
         "transaction {name} is too old for its outcome to be known; read the keys, or raise outcome_retention"
     )]
     Forgotten {
-        /// The transaction.
+        /// The name of the transaction.
         name: TransactionName,
     },
-    /// This host's wall clock, the name, or the moment to read at is further ahead of a partition's time than
-    /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the clock-bound wait also: a partition's time is so far ahead
-    /// of this host's.
+    /// This host's wall clock, the transaction name or the read timestamp is ahead of a partition's time by more than
+    /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the clock-bound wait, also returned if a partition's time is ahead of
+    /// this host's clock by more than that limit.
     #[error("{0}; it did not happen, set the clock that it comes from")]
     ClockAhead(ClockAhead),
     /// The table is configured for the [clock-bound wait](crate::TableConfig::clock_bound_wait), and this host's clock has no bound.
     #[error("this host's clock has no bound; it did not happen, check the time service or use another host")]
     NoClockBound,
-    /// The versions of that moment were collected.
+    /// The versions at the read timestamp were garbage collected.
     #[error(
         "the versions of moment {moment} are gone; read at {oldest} or later, or raise history_retention"
     )]
     Collected {
-        /// The moment that was asked for.
+        /// The requested timestamp.
         moment: HybridTime,
-        /// The oldest that the partition still has.
+        /// The oldest timestamp at which the partition can be read.
         oldest: HybridTime,
     },
     /// The transaction exceeds a limit.
@@ -67,21 +67,21 @@ pub enum Error {
     TooLarge {
         /// The limit.
         max: usize,
-        /// What it counts.
+        /// The unit of `max`.
         unit: &'static str,
     },
-    /// A value has no byte form, or is not of the type as which it was read.
+    /// A value cannot be encoded, or cannot be decoded as the requested type.
     #[error("{what} is not of the type that was expected, or cannot be encoded: {problem}")]
     Encoding {
-        /// The key, or the result.
+        /// The affected value: that of a key, or the transaction's result.
         what: String,
-        /// What the encoding says.
+        /// The error of the encoder or decoder.
         problem: String,
     },
-    /// The request makes no sense, or the partitions do not take it.
+    /// The request is invalid, or the partitions reject it.
     #[error("{reason}")]
     Refused {
-        /// Why, and the remedy.
+        /// The cause and the remedy.
         reason: String,
     },
     /// The partitions of this host were shut down.
@@ -90,12 +90,12 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the call may have committed its transaction.
+    /// Returns true if the call may have committed its transaction.
     pub const fn may_have_happened(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. })
     }
 
-    /// Whether the table itself tries again while there is time.
+    /// Returns true if the table retries after this error until the deadline.
     pub(crate) const fn is_transient(&self) -> bool {
         matches!(self, Self::Conflict | Self::Unavailable { .. })
     }
@@ -104,7 +104,7 @@ impl Error {
         Self::Unavailable { reason: reason.to_string() }
     }
 
-    /// A tablet answered another question than it was asked.
+    /// Returns the error for a response whose type does not match the request.
     pub(crate) fn unexpected() -> Self {
         Self::Refused {
             reason: "a partition's answer does not fit the request; run the same version on all hosts".into(),
@@ -122,7 +122,7 @@ impl Error {
         Self::Encoding { what: "the transaction's result".into(), problem: problem.to_string() }
     }
 
-    /// For a request that is harmless whether it happened or not.
+    /// Converts a routing error. Drops the fact that the outcome is unknown, so use it only for requests that are harmless either way.
     pub(crate) fn of_route(error: quorate_partitions::Error) -> Self {
         use quorate_partitions::Error as Cause;
         match error {
@@ -134,7 +134,7 @@ impl Error {
     }
 }
 
-/// A `main` that returns an error prints it with `Debug`.
+/// Same as `Display`, because a `main` that returns an error prints it with `Debug`.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -19,29 +19,29 @@
 //!
 //! # How it works
 //!
-//! Each partition is a [`Tablet`]: versions of values by time, locks, decisions, and a hybrid clock. All of it changes by entries of the
-//! partition's log alone, so a new leader, a moved replica and the halves of a split know all that there is to know.
+//! Each partition is a [`Tablet`]: multi-version values, locks, commit decisions and a hybrid clock. All of this state changes only through
+//! the partition's log, so it survives a leader change, a replica move and a split. The partition of a transaction's first key is its
+//! *primary*; the others are *secondaries*.
 //!
 //! ```text
-//!  the closure   reads from the nearest replicas, and keeps its writes
-//!  Prepare       to each partition but the home: is all that was read unchanged? then lock, and name a time
-//!  Commit        to the home, the partition of the first key: the same check, its writes, and the decision, in one entry
-//!                ── the caller has its answer ──
-//!  Finish        to the others: write at the commit's time, and unlock; rides with the next command
-//!  Settle        to the home: the decision may expire; rides, too
+//!  the closure   reads from the nearest replicas, and buffers its writes
+//!  Prepare       to each secondary: validate the reads, lock the keys, and return a timestamp
+//!  Commit        to the primary: validate the reads, apply the writes and record the decision, in one entry
+//!                ── the caller gets its response ──
+//!  Finish        to each secondary: write at the commit timestamp, and unlock; piggybacked on the next command
+//!  Settle        to the primary: the decision may now expire; piggybacked too
 //! ```
 //!
-//! # What holds
+//! # Invariants
 //!
-//! * **The first decision in the home's log stands.** Whoever has watched a lock for long enough has the home abort its transaction, and
-//!   learns of a commit if that came first.
-//! * **A commit is remembered until every partition has written it**, however long one is away.
-//! * **What a tablet's clock has shown is closed.** No write at or before it will come, but from locks that are there. So any replica
-//!   that is past a moment can answer for it.
-//! * **A command that comes twice or late does nothing.** Attempts that have ended are remembered, and when they are forgotten, so old a
-//!   name is refused.
-//! * **Nobody waits for a lock while holding one.** There are no deadlocks.
-//! * **No single clock is trusted.** A time that is too far ahead of a log's time is refused, unless another partition has accepted it.
+//! * **The first decision in the primary's log is final.** A request that has waited `lock_timeout` for a lock asks the primary to abort
+//!   the holder, and gets the commit instead if that came first.
+//! * **A commit record is kept until every partition has applied the commit**, however long a partition is down.
+//! * **Every timestamp up to a tablet's clock is closed.** Only existing locks can still write at or before it. Any replica whose clock
+//!   has passed a timestamp can therefore serve reads at that timestamp.
+//! * **A duplicate or late command has no effect.** Ended attempts are recorded. Once a record expires, names of that age are rejected.
+//! * **No transaction waits for a lock while it holds a lock.** There are no deadlocks.
+//! * **No single clock is trusted.** A timestamp that is too far ahead of log time is rejected, unless another partition has accepted it.
 
 mod config;
 mod coordinator;

@@ -1,4 +1,4 @@
-//! Switches of this crate's seeded bugs. They exist in its unit tests only; `tests/bugs.rs` beside this file lists the bugs.
+//! Switches for this crate's seeded bugs. They exist only in unit tests; `tests/bugs.rs` lists the bugs.
 
 #[cfg(not(test))]
 pub(crate) use consensus_api::mutation::mutated;
@@ -9,7 +9,7 @@ thread_local! {
     pub(crate) static SEEDED: std::cell::Cell<&'static str> = const { std::cell::Cell::new("") };
 }
 
-/// Whether the bug of this name is switched on.
+/// Returns true if the named bug is switched on.
 #[cfg(test)]
 pub(crate) fn mutated(name: &str) -> bool {
     SEEDED.get() == name

@@ -1,4 +1,4 @@
-//! [`TransactionName`]: by which a client asks for a transaction again.
+//! [`TransactionName`]: the idempotency key of a transaction.
 
 use std::fmt;
 
@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
-/// The name of a transaction. At most one transaction commits under it, however often and on whichever hosts it is run.
+/// The idempotency key of a transaction. At most one transaction commits under a name, however often and on whichever hosts it is run.
 ///
-/// It comes from [`Table::name`](crate::Table::name) or with [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown), and is good for
-/// [`outcome_retention`](crate::TableConfig::outcome_retention). It is a serde type, so a client can keep it, and send it to another host.
+/// A name comes from [`Table::name`](crate::Table::name) or [`Error::OutcomeUnknown`](crate::Error::OutcomeUnknown), and is valid for
+/// [`outcome_retention`](crate::TableConfig::outcome_retention). It is a serde type, so a client can store it, and send it to another host.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionName {
-    /// First, so that names sort by age.
+    /// Creation timestamp. The first field, so that names sort by age.
     pub(crate) born: HybridTime,
     pub(crate) nonce: u64,
-    /// The partition that holds this key decides. A key and not a group, because partitions split.
+    /// The primary key: its partition decides the outcome. A key rather than a group, because partitions split.
     pub(crate) home: SmallBytes,
 }
 
@@ -32,10 +32,10 @@ impl fmt::Debug for TransactionName {
     }
 }
 
-/// One try to commit a transaction. Locks and aborts belong to an attempt, so that the next one can still commit.
+/// One attempt to commit a transaction. Locks and aborts belong to an attempt, so that a later attempt can still commit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Attempt {
     pub(crate) name: TransactionName,
-    /// Drawn at random: two hosts may run the same name at once.
+    /// Random, because 2 hosts may run the same name concurrently.
     pub(crate) number: u64,
 }

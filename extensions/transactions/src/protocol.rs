@@ -1,4 +1,4 @@
-//! What coordinators and tablets say to each other. Commands are in logs: add variants at the end, and change nothing else.
+//! The messages between coordinators and tablets. Commands are stored in logs: add variants at the end, and change nothing else.
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -7,19 +7,19 @@ use crate::name::{Attempt, TransactionName};
 use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridTime};
 
-/// What the keys of one transaction, the values that it writes and its result may take.
+/// Maximum total bytes of a transaction's keys, written values and result.
 pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
-/// The locks, and the commits, that one [`Leftovers`] lists.
+/// Maximum number of locks, and of commits, in one [`Leftovers`] page.
 pub(crate) const LEFTOVERS_MAX: usize = 128;
 
-/// Keys of one transaction, encoded as a `Vec` is. Often there is one, which then costs no replica an allocation.
+/// Keys of one transaction, encoded like a `Vec`. The common case of a single key needs no allocation for the list.
 pub(crate) type Keys = SmallVec<[SmallBytes; 1]>;
 
-/// What a transaction does with one key.
+/// A transaction's read and write of one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
     pub(crate) key: SmallBytes,
-    /// The [`Version::time`] that it has read, if it has.
+    /// The [`Version::time`] that the transaction read; `None` for a blind write.
     pub(crate) read: Option<HybridTime>,
     pub(crate) write: Option<Write>,
 }
@@ -28,10 +28,10 @@ pub(crate) struct Access {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Write(pub(crate) Option<SmallBytes>);
 
-/// A value, and since when the key has it.
+/// A value with its commit timestamp.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Version {
-    /// Zero without a value: a key that was deleted is like one that never was, so collecting the deletion changes nothing.
+    /// Zero if there is no value. A deleted key then equals a key that never existed, so collecting the tombstone changes nothing.
     pub(crate) time: HybridTime,
     pub(crate) value: Option<SmallBytes>,
 }
@@ -42,7 +42,7 @@ impl Version {
     }
 }
 
-/// The limits by which a tablet applies a command. They travel with it, so replicas stay equal whatever their hosts are configured with.
+/// The limits for applying a command. They are part of the command, so replicas stay equal even if their hosts' options differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Limits {
     pub(crate) clock_ahead_max_ms: u64,
@@ -56,39 +56,39 @@ pub(crate) struct Limits {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Command {
     pub(crate) limits: Limits,
-    /// Done first, whatever becomes of the step.
+    /// Piggybacked lock resolutions. Applied before `step`, whatever its result.
     pub(crate) chores: Vec<Chore>,
     pub(crate) step: Step,
 }
 
-/// What nobody waits for, and so rides with the next command to its partition.
+/// Cleanup after a decision. No caller waits for it, so it is piggybacked on the next command to its partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Chore {
-    /// Frees the attempt's locks, and writes its values if it has committed. The partition must hold `keys`, so success proves that
-    /// none of these is locked by it any more.
+    /// Releases the attempt's locks, and writes its values if it has committed. The partition must own `keys`, so success proves that the
+    /// attempt no longer locks any of them.
     Finish { attempt: Attempt, keys: Keys, committed: Option<HybridTime> },
-    /// Tells the home that all partitions have finished: only now may it forget the commit.
+    /// Notifies the primary that all secondaries have finished. Only then may the commit record expire.
     Settle(TransactionName),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
-    /// To a partition other than the home: checks what was read, locks it and what is written, and answers with a time after `after`.
+    /// To a secondary: validates the reads, locks the read and written keys, and returns a timestamp above `after`.
     Prepare { attempt: Attempt, after: HybridTime, accesses: Vec<Access> },
-    /// To the home, once the keys `prepared` are: checks and writes its own keys, and decides.
+    /// To the primary, once the keys in `prepared` are locked: validates and writes the primary's keys, and records the decision.
     Commit { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, prepared: Keys, answer: SmallBytes },
-    /// To the home: aborts the attempt, unless it is decided.
+    /// To the primary: aborts the attempt, unless it is decided.
     Abort(Attempt),
-    /// To the home: aborts all attempts under the name, future ones too, unless one has committed.
+    /// To the primary: aborts all current and future attempts under the name, unless an attempt has committed.
     Withdraw(TransactionName),
-    /// No write at or before `moment` may be prepared or committed from now on in the partition of `key`.
+    /// Forbids further prepares and commits at or before `moment` in the partition of `key`.
     Close { key: SmallBytes, moment: HybridTime },
-    /// Collects garbage in the partition of the key, and gives chores a ride.
+    /// Collects garbage in the partition of the key. Also carries resolutions that have no other command.
     Collect(SmallBytes),
 }
 
 impl Chore {
-    /// The time in it that a tablet checks.
+    /// Returns the timestamp that a tablet checks against `clock_ahead_max`.
     pub(crate) const fn time(&self) -> HybridTime {
         match self {
             Self::Finish { attempt, .. } => attempt.name.born,
@@ -105,7 +105,7 @@ impl Chore {
 }
 
 impl Step {
-    /// The latest time in it.
+    /// Returns the highest timestamp in the step.
     pub(crate) fn time(&self) -> HybridTime {
         match self {
             Self::Prepare { attempt, after, .. } | Self::Commit { attempt, after, .. } => {
@@ -129,24 +129,24 @@ impl Step {
 }
 
 impl Command {
-    /// All keys that the partition must hold.
+    /// Returns all keys that the partition must own.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &SmallBytes> {
         self.step.keys().chain(self.chores.iter().flat_map(Chore::keys))
     }
 }
 
-/// What became of a [`Command`].
+/// The response to a [`Command`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Reply {
-    /// The moment is closed, or the garbage collected.
+    /// The timestamp is closed, or the garbage is collected.
     Done,
-    /// The keys are locked. The transaction must not commit before this time.
+    /// The keys are locked. The transaction must not commit before this timestamp.
     Prepared(HybridTime),
-    /// A key has changed since it was read, or has this lock.
+    /// A key has changed since it was read (`None`), or is locked by another attempt.
     Conflict(Option<HeldKey>),
     /// The attempt is decided, now or earlier.
     Decided(Verdict),
-    /// A time in the command is too far ahead of the log's.
+    /// A timestamp in the command is too far ahead of log time.
     ClockAhead(ClockAhead),
 }
 
@@ -160,15 +160,15 @@ pub struct HeldKey {
 /// The decision about an attempt.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Verdict {
-    /// An attempt under its name has committed: this one, or another.
+    /// This attempt, or another attempt under the same name, has committed.
     Committed(Commit),
-    /// It never commits; another under its name may.
+    /// The attempt never commits. Another attempt under the same name may commit.
     Aborted,
-    /// Nothing ever commits under its name.
+    /// No attempt ever commits under this name.
     Withdrawn,
-    /// Its name is too old. It does not commit any more; if it has, no lock of it is left.
+    /// The name has expired. The attempt can no longer commit; if it did commit, all its locks are released.
     Forgotten {
-        /// From when on names are good, for a coordinator whose clock is behind.
+        /// The oldest valid creation timestamp of a name. A coordinator whose clock is behind advances to it.
         floor: HybridTime,
     },
 }
@@ -179,12 +179,12 @@ pub struct Commit {
     /// The [`Attempt::number`].
     pub(crate) number: u64,
     pub(crate) time: HybridTime,
-    /// What the transaction's closure returned.
+    /// The encoded result of the transaction's closure.
     pub(crate) answer: SmallBytes,
 }
 
 impl Verdict {
-    /// When this very attempt committed, if it did.
+    /// Returns the commit timestamp if exactly this attempt committed.
     pub(crate) fn time_of(&self, attempt: &Attempt) -> Option<HybridTime> {
         match self {
             Self::Committed(commit) if commit.number == attempt.number => Some(commit.time),
@@ -196,24 +196,24 @@ impl Verdict {
 /// A query of a [`Tablet`](crate::Tablet).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Query {
-    /// Values, and the locks that may change them.
+    /// Reads values, and the locks that may change them.
     Read {
         /// The keys.
         keys: Vec<SmallBytes>,
-        /// `None` for the newest.
+        /// The read timestamp; `None` for the newest versions.
         moment: Option<HybridTime>,
     },
-    /// To the home: whether the attempt is decided.
+    /// To the primary: asks for the decision about the attempt.
     Verdict(Attempt),
-    /// Whether the lock is still there.
+    /// Asks whether the lock still exists.
     Holds(HeldKey),
-    /// What is unfinished in the partition of the key.
+    /// Asks for the first page of unfinished work in the partition of the key.
     Leftovers(SmallBytes),
-    /// The next page of that.
+    /// Asks for a further page of unfinished work.
     MoreLeftovers {
         /// A key of the partition.
         key: SmallBytes,
-        /// The last attempt of the page before.
+        /// The last attempt of the previous page.
         after: Attempt,
     },
 }
@@ -230,46 +230,46 @@ impl Query {
     }
 }
 
-/// The answer to a [`Query`].
+/// The response to a [`Query`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Answer {
     /// The keys that were read.
     Rows {
-        /// No write at or before this will come, but from the locks in `rows`.
+        /// The closed timestamp: only the locks in `rows` can still write at or before it.
         closed: HybridTime,
-        /// One for each key.
+        /// One row for each key.
         rows: Vec<Row>,
     },
-    /// Writes at the moment may still come: close it first.
+    /// The read timestamp is not closed yet. The caller must send `Step::Close` first.
     Open,
-    /// Versions of the moment were collected; this is the oldest that can be read.
+    /// The versions at the read timestamp were collected. Holds the oldest readable timestamp.
     Collected(HybridTime),
     /// The decision, if there is one.
     Verdict(Option<Verdict>),
-    /// Whether the lock is there.
+    /// True if the lock exists.
     Holds(bool),
-    /// What is unfinished.
+    /// A page of unfinished work.
     Leftovers(Leftovers),
 }
 
-/// A key as it was read.
+/// The result of reading one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
     pub(crate) key: SmallBytes,
     pub(crate) version: Version,
-    /// A write that is prepared, and may commit at or before the moment.
+    /// A prepared write that may commit at or before the read timestamp.
     pub(crate) intent: Option<(Attempt, Write)>,
 }
 
-/// The oldest of what a tablet cannot get rid of by itself.
+/// A page of the state that a tablet cannot clean up without a command, oldest first.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Leftovers {
     /// One key of each attempt that holds locks.
     pub(crate) locks: Vec<HeldKey>,
     pub(crate) unsettled: Vec<Unsettled>,
-    /// The log time at which the oldest version that is kept was replaced.
+    /// The log time at which the oldest retained version was replaced.
     pub(crate) history_since_ms: Option<u64>,
-    /// The log time of the oldest outcome that is remembered.
+    /// The log time of the oldest retained outcome.
     pub(crate) outcomes_since_ms: Option<u64>,
 }
 
@@ -279,7 +279,7 @@ impl Leftovers {
         holders.chain(self.unsettled.iter().map(|commit| &commit.attempt))
     }
 
-    /// If a list is full, ends both at the same attempt, and returns that: the next page begins after it.
+    /// If a list is full, truncates both lists at the same attempt and returns it. The next page begins after that attempt.
     pub(crate) fn cut(&mut self) -> Option<Attempt> {
         let lock = self.locks.get(LEFTOVERS_MAX - 1).map(|held| &held.holder);
         let commit = self.unsettled.get(LEFTOVERS_MAX - 1).map(|commit| &commit.attempt);
@@ -290,7 +290,7 @@ impl Leftovers {
     }
 }
 
-/// A commit of which other partitions may still hold locks.
+/// A commit whose secondaries may still hold locks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Unsettled {
     pub(crate) attempt: Attempt,

@@ -1,4 +1,4 @@
-//! [`Route`]: all that a coordinator needs of the partitions. Tests put themselves in between, to lose, repeat and delay commands.
+//! [`Route`]: the coordinator's interface to the partitions. Tests wrap it to drop, duplicate and delay commands.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,20 +13,20 @@ use crate::protocol::{Answer, Command, Query, Reply};
 use crate::small_bytes::SmallBytes;
 use crate::tablet::Tablet;
 
-/// Which state may answer a query; the fresher is the greater.
+/// The consistency level of a query. Stronger levels compare greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Freshness {
-    /// That of any replica, however old. It costs no round.
+    /// A stale read from any replica. Needs no quorum round trip.
     Any,
     Linearizable,
 }
 
 pub(crate) trait Route: Send + Sync + 'static {
-    /// By a map that may be out of date; `None` before the first. The halves of a split count as two from its start on, so two commands
-    /// of one attempt may meet in one tablet.
+    /// Returns the group of `key` by a map that may be stale, or `None` before the first map. The halves of a split count as 2 groups from
+    /// its start, so 2 commands of one attempt may reach the same tablet.
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
-    /// A key of each partition that this host leads.
+    /// Returns a key of each partition that this host leads.
     fn led(&self) -> Vec<SmallBytes>;
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
@@ -34,10 +34,10 @@ pub(crate) trait Route: Send + Sync + 'static {
     fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
 }
 
-/// The route through real partitions.
+/// The production [`Route`], through [`Partitions`].
 pub(crate) struct Router {
     partitions: Partitions<Tablet>,
-    /// A key of each fixed partition that was led here: finding one takes as many hashes as there are partitions.
+    /// Cache of a key for each hash partition that this host has led. Finding a key takes about as many hashes as there are partitions.
     slots: Mutex<BTreeMap<u32, SmallBytes>>,
 }
 

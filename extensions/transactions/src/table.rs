@@ -1,4 +1,4 @@
-//! [`Table`]: what a service holds.
+//! [`Table`]: the public handle for transactions and reads.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,19 +22,19 @@ use crate::time::HybridTime;
 use crate::transaction::{Footprint, Transaction, check_key};
 use crate::view::View;
 
-/// Keys and values over many partitions, with serializable transactions. Cheap to clone.
+/// A key-value table over many partitions, with serializable transactions. Cheap to clone.
 ///
-/// Keep one on every host, also on those that run no transactions: it cleans up in the partitions that its host leads, until the last
-/// clone is dropped.
+/// Keep a `Table` on every host, including hosts that run no transactions. It resolves abandoned locks and collects garbage in the
+/// partitions that its host leads, until the last clone is dropped.
 #[derive(Clone)]
 pub struct Table {
     coordinator: Arc<Coordinator>,
-    /// The courier and the sweeper, which end when this is dropped.
+    /// The flush task and the sweeper. Dropping the set aborts them.
     _tasks: Arc<JoinSet<()>>,
 }
 
 impl Table {
-    /// The table in these partitions, with the default options.
+    /// Opens the table in `partitions`, with the default options.
     ///
     /// # Errors
     /// [`StartError::NoRuntime`] outside a tokio runtime.
@@ -42,10 +42,10 @@ impl Table {
         Self::with_config(partitions, TableConfig::default())
     }
 
-    /// The table in these partitions.
+    /// Opens the table in `partitions`, with the given options.
     ///
     /// # Errors
-    /// As [`new`](Self::new), and [`StartError::Options`].
+    /// [`StartError::NoRuntime`] outside a tokio runtime; [`StartError::Options`] for invalid options.
     pub fn with_config(partitions: Partitions<Tablet>, config: TableConfig) -> Result<Self, StartError> {
         let clock = partitions.clock();
         Self::start(Box::new(Router::new(partitions)), clock, config)
@@ -69,15 +69,15 @@ impl Table {
         Ok(Self { coordinator, _tasks: Arc::new(tasks) })
     }
 
-    /// Runs `work` as a transaction: all its writes happen, as if nothing else ran meanwhile, or none. If it returns an error, none.
+    /// Runs `work` as a serializable transaction: either all its writes are applied or none. If `work` returns an error, none are.
     ///
-    /// `work` runs again whenever another transaction was in its way, and only its last run counts. So it should have no other effects. An
-    /// earlier run may see values that never stood together; what it returns is dropped, an error too.
+    /// `work` runs again after each conflict, and only its last run counts, so it should have no side effects. An earlier run may read an
+    /// inconsistent state; its result is discarded, even if it is an error.
     ///
-    /// Dropping the future leaves the outcome unknown, without a name to ask by: see [`transact_as`](Self::transact_as).
+    /// Dropping the future leaves the outcome unknown, with no name to look it up by: see [`transact_as`](Self::transact_as).
     ///
     /// # Errors
-    /// That of `work`, or an [`Error`].
+    /// The error of `work`, or an [`Error`].
     pub async fn transact<T, E>(
         &self,
         work: impl AsyncFnOnce(&mut Transaction) -> Result<T, E> + Clone,
@@ -89,8 +89,8 @@ impl Table {
         self.run(None, work).await?
     }
 
-    /// As [`transact`](Self::transact), at most once: if a transaction has committed under this name, on any host, its result is returned
-    /// and nothing changes. A client that got no answer sends the same name again.
+    /// Runs `work` like [`transact`](Self::transact), but at most once per name. If a transaction has committed under `name` on any host,
+    /// returns its result and changes nothing. A client that got no response retries with the same name.
     ///
     /// If `work` returns an error, exceeds a limit or has a value that cannot be encoded, the name is withdrawn, so that no earlier call
     /// can commit afterwards.
@@ -110,37 +110,38 @@ impl Table {
         self.run(Some(name), work).await?
     }
 
-    /// A new name for [`transact_as`](Self::transact_as). The partition of `home` decides about the transaction: give one of its keys,
-    /// or it takes one partition more.
+    /// Returns a new name for [`transact_as`](Self::transact_as). The partition of the key `primary` decides the outcome. Pass a key that
+    /// the transaction uses; any other key may involve an additional partition.
     pub fn name(&self, home: impl AsRef<[u8]>) -> TransactionName {
         self.coordinator.name(SmallBytes::copy_from_slice(home.as_ref()))
     }
 
-    /// The result of the transaction that has committed under this name. `None` is final: the name is withdrawn, and nothing commits
-    /// under it any more.
+    /// Returns the result of the transaction that has committed under `name`. `None` is final: the call withdraws the name, so nothing can
+    /// commit under it later.
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if its home does not answer, [`Error::Forgotten`] if the name is too old.
+    /// [`Error::OutcomeUnknown`] if the primary partition does not respond; [`Error::Forgotten`] if the name has expired.
     pub async fn outcome<T: Payload>(&self, name: &TransactionName) -> Result<Option<T>, Error> {
         self.admit(name).await?;
         self.coordinator.withdraw(name, self.coordinator.deadline()).await?.map(result_of).transpose()
     }
 
-    /// Reads keys at one moment, at which all their commits are seen that were answered before this call, on any host. It locks nothing,
-    /// and writers do not make it start again.
+    /// Reads a consistent snapshot of `keys`. The snapshot includes every commit to them that was acknowledged before this call, on any
+    /// host. The read takes no locks, and concurrent writers do not restart it.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if a partition does not answer.
+    /// [`Error::Unavailable`] if a partition does not respond.
     pub async fn read(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<View, Error> {
         self.coordinator.read(&owned(keys)?, self.coordinator.deadline()).await
     }
 
-    /// Reads keys as they were at `moment`; every host answers the same, at any time. If the nearest replicas are past the moment, they
-    /// answer by themselves. Otherwise it takes an entry in each partition, after which nothing more commits at or before the moment.
-    /// With the clock-bound wait it first waits for a moment that is yet to come.
+    /// Reads `keys` at the timestamp `moment`. The result is the same on every host and at any time.
+    ///
+    /// The nearest replicas serve the read locally if their clocks have passed `moment`. Otherwise the read appends an entry in each
+    /// partition, after which nothing commits at or before `moment`. With the clock-bound wait, a future `moment` is awaited first.
     ///
     /// # Errors
-    /// As [`read`](Self::read); [`Error::Collected`] if the moment is too old, [`Error::ClockAhead`] if it is too far in the future.
+    /// As [`read`](Self::read); [`Error::Collected`] if `moment` is too old, [`Error::ClockAhead`] if it is too far in the future.
     pub async fn read_at(
         &self,
         moment: HybridTime,
@@ -149,19 +150,20 @@ impl Table {
         self.coordinator.read_at(moment, &owned(keys)?, self.coordinator.deadline()).await
     }
 
-    /// This host's hybrid clock: not before any commit that this table has made or seen. Pass it on with a message, and whoever reads at
-    /// that moment sees them.
+    /// Returns this host's hybrid time, which is at least the timestamp of every commit that this table has made or seen. Send it with a
+    /// message, and a read at that timestamp includes those commits.
     pub fn now(&self) -> HybridTime {
         self.coordinator.now()
     }
 
-    /// Checks a name that may come from a client. Its home takes its time in, so with the clock-bound wait that time has to come first.
+    /// Validates a name that may come from a client. The primary observes the name's timestamp, so with the clock-bound wait this
+    /// function waits for that timestamp.
     async fn admit(&self, name: &TransactionName) -> Result<(), Error> {
         check_key(&name.home)?;
         self.coordinator.wait_for(name.born, self.coordinator.deadline()).await
     }
 
-    /// The closure is cloned for each run: with `AsyncFnMut` the compiler cannot prove that a caller's future is `Send`.
+    /// Runs `work` and retries it. Clones the closure for each run: with `AsyncFnMut` the compiler cannot prove that a caller's future is `Send`.
     async fn run<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
@@ -176,7 +178,7 @@ impl Table {
             let ended = match recalled {
                 Ok(Some(commit)) => result_of(commit).map(Ok),
                 Ok(None) => {
-                    // Mostly the nearest replica is up to date. After a failure it may be the one that is not.
+                    // The nearest replica is usually current. After a failure, it may be the lagging replica that caused the failure.
                     let freshness = if tries == 0 { Freshness::Any } else { Freshness::Linearizable };
                     let mut transaction = Transaction::new(self.coordinator.clone(), freshness, deadline);
                     let result = work.clone()(&mut transaction).await;
@@ -191,7 +193,7 @@ impl Table {
         }
     }
 
-    /// Makes a run of the closure count, or says why it cannot.
+    /// Commits one run of the closure, or validates its reads if there is nothing to commit.
     async fn conclude<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
@@ -217,7 +219,7 @@ impl Table {
             }
             (None, result) => Ok(result),
         };
-        // Nothing is written. That may rest on values that never stood together, or on what an earlier call has committed.
+        // The run writes nothing, but it may have read an inconsistent state, or the commit of an earlier call under the same name.
         self.confirm(&footprint, deadline).await?;
         if mutated("table/excess-keeps-name") {
             name = name.filter(|_| refusal.is_ok());
@@ -239,11 +241,11 @@ impl Table {
         match self.coordinator.commit(name, footprint.accesses, answer.clone(), deadline).await {
             Ok(commit) if commit.answer == answer => Ok(result),
             Ok(commit) => result_of(commit),
-            // This host's clock was behind. It has heard the time now, and the next try has a new name.
+            // This host's clock was behind. The response has advanced the clock, and the retry gets a new name.
             Err(Error::Forgotten { .. }) if given.is_none() => {
                 Err(Error::unavailable("this host's clock is behind"))
             }
-            // It was ahead. The next try has an earlier time, unless that came with the name.
+            // This host's clock was ahead. The retry has an earlier timestamp, unless the timestamp came from the given name.
             Err(Error::ClockAhead(refused))
                 if given.is_none_or(|name| name.born < refused.time)
                     && self.coordinator.has_gone_back(refused) =>
@@ -254,7 +256,7 @@ impl Table {
         }
     }
 
-    /// Checks, for a run that writes nothing, that what it has read stood together at a moment of the present.
+    /// Checks that the reads of a run without writes match a current, consistent snapshot.
     async fn confirm(&self, footprint: &Footprint, deadline: Time) -> Result<(), Error> {
         let reads = || footprint.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
         let mut keys: Vec<SmallBytes> = reads().map(|(key, _)| key.clone()).collect();
@@ -269,7 +271,7 @@ impl Table {
     }
 }
 
-/// The result as the home remembers it.
+/// Encodes the result for the primary's commit record, and checks the size limit.
 fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<SmallBytes, Error> {
     let mut answer = BytesMut::new();
     result.encode(&mut answer).map_err(Error::of_result)?;

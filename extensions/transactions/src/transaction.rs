@@ -1,4 +1,4 @@
-//! [`Transaction`]: what a closure reads and writes, until it is committed.
+//! [`Transaction`]: the reads and buffered writes of a closure before the commit.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,30 +13,30 @@ use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 use crate::view::decode;
 
-/// The keys that one transaction may read or write.
+/// Maximum number of keys that one transaction reads or writes.
 pub const TRANSACTION_KEYS_MAX: usize = 4096;
-/// The longest key. Every lock holds a copy of its transaction's first.
+/// Maximum length of a key, in bytes. Every lock holds a copy of its transaction's primary key.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// One run of a transaction's closure. It keeps the writes to itself, and notes what was read; nothing is locked before the commit.
+/// One run of a transaction's closure. It buffers the writes and records the reads; nothing is locked before the commit.
 pub struct Transaction {
     coordinator: Arc<Coordinator>,
     freshness: Freshness,
     deadline: Time,
-    /// In the order in which their keys were first used.
+    /// The accesses, in the order in which their keys were first used.
     accesses: Vec<Access>,
     /// The positions in `accesses`, sorted by key.
     index: SmallVec<[usize; 4]>,
     /// The values that were read, by position.
     values: Vec<Option<SmallBytes>>,
     bytes: usize,
-    /// A read or write that failed. The run does not count then, whatever the closure makes of the error.
+    /// The first failed read or write. The run cannot commit then, even if the closure ignores the error.
     failure: Option<Error>,
 }
 
-/// What a run has done.
+/// The read set and write set of one run of the closure.
 pub(crate) struct Footprint {
-    /// In the order in which their keys were first used.
+    /// The accesses, in the order in which their keys were first used.
     pub(crate) accesses: Vec<Access>,
     bytes: usize,
 }
@@ -55,17 +55,17 @@ impl Transaction {
         }
     }
 
-    /// The value of a key: what this transaction has written, else what the table holds.
+    /// Returns the value of `key`: this transaction's own write if there is one, else the value in the table.
     ///
     /// # Errors
-    /// [`Error::Encoding`] if the value is no `V`. After any other error this run of the closure does not count: return it.
+    /// [`Error::Encoding`] if the value is not a `V`. After any other error this run of the closure cannot commit: return the error.
     pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
         let key = SmallBytes::copy_from_slice(key.as_ref());
         let value = self.value_of(&key).await;
         decode(&key, self.noting(value)?)
     }
 
-    /// Gives the key a value, if the transaction commits.
+    /// Sets `key` to `value` when the transaction commits.
     ///
     /// # Errors
     /// [`Error::TooLarge`] or [`Error::Encoding`]; the transaction does not commit then.
@@ -75,7 +75,7 @@ impl Transaction {
         self.noting(written)
     }
 
-    /// Takes the key's value away, if the transaction commits.
+    /// Deletes `key` when the transaction commits.
     ///
     /// # Errors
     /// [`Error::TooLarge`]; the transaction does not commit then.
@@ -110,7 +110,7 @@ impl Transaction {
         check_bytes(self.bytes)
     }
 
-    /// The position of the key's access, which is added if there is none.
+    /// Returns the position of the key's access, and adds an access if there is none.
     fn touch(&mut self, key: &[u8]) -> Result<usize, Error> {
         let rank = match self.index.binary_search_by_key(&key, |position| &self.accesses[*position].key) {
             Ok(rank) => return Ok(self.index[rank]),
@@ -128,7 +128,7 @@ impl Transaction {
         Ok(position)
     }
 
-    /// What it has done, and the read or write that failed.
+    /// Returns the accesses, and the first failed read or write.
     pub(crate) fn into_footprint(self) -> (Footprint, Option<Error>) {
         (Footprint { accesses: self.accesses, bytes: self.bytes }, self.failure)
     }
@@ -143,7 +143,7 @@ impl Footprint {
         self.accesses.iter().any(|access| access.write.is_some())
     }
 
-    /// Whether there is room for the result beside it.
+    /// Checks that the transaction stays within its size limit when the encoded result is added.
     pub(crate) fn admit(&self, answer: &[u8]) -> Result<(), Error> {
         check_bytes(self.bytes + answer.len())
     }

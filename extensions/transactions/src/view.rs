@@ -1,4 +1,4 @@
-//! [`View`]: the values of some keys at one moment.
+//! [`View`]: a snapshot of some keys at one timestamp.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::protocol::Version;
 use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
-/// What keys held at one moment: the effect of all transactions up to it, and of no later one.
+/// A consistent snapshot of some keys. It includes all transactions up to its timestamp, and no later transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
     moment: HybridTime,
@@ -21,16 +21,16 @@ impl View {
         Self { moment, versions }
     }
 
-    /// The moment. [`Table::read_at`](crate::Table::read_at) reads more keys at the same one, on any host. It may be older than
-    /// answered commits of other keys: the time of an idle partition stands still.
+    /// Returns the snapshot's timestamp. [`Table::read_at`](crate::Table::read_at) reads more keys at this timestamp, on any host. It may be
+    /// older than acknowledged commits to other keys, because the clock of an idle partition does not advance.
     pub const fn moment(&self) -> HybridTime {
         self.moment
     }
 
-    /// The value that the key had, if it had one.
+    /// Returns the value of `key` in the snapshot, or `None` if the key had no value.
     ///
     /// # Errors
-    /// [`Error::Encoding`] if it is no `V`; [`Error::Refused`] if the key is none of those that were read.
+    /// [`Error::Encoding`] if the value is not a `V`; [`Error::Refused`] if the key was not part of the read.
     pub fn get<V: Payload>(&self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
         let key = key.as_ref();
         let unread = || Error::Refused {
@@ -42,7 +42,7 @@ impl View {
         decode(key, self.versions.get(key).ok_or_else(unread)?.value.clone())
     }
 
-    /// Whether the key had the version of that time.
+    /// Returns true if the snapshot's version of `key` has the timestamp `time`.
     pub(crate) fn shows(&self, key: &[u8], time: HybridTime) -> bool {
         self.versions.get(key).is_some_and(|version| version.time == time)
     }

@@ -1,7 +1,7 @@
 //! Two-phase commit. *Patterns of Distributed Systems*, "Two-Phase Commit".
 //!
-//! All partitions but the home prepare, at once. Then one entry in the home's log checks and writes the home's own keys, and is the
-//! decision. So the home locks nothing, and a transaction within one partition is that entry alone.
+//! All partitions except the primary prepare in parallel. Then a single entry in the primary's log validates and writes the primary's
+//! keys, and records the decision. The primary therefore takes no locks, and a single-partition transaction is that entry alone.
 
 use consensus_api::Time;
 use futures::future::join_all;
@@ -15,9 +15,9 @@ use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
-/// Why an attempt has not committed.
+/// The reason why an attempt did not commit.
 enum Setback {
-    /// This lock was in the way.
+    /// The attempt conflicted with this lock.
     Locked(HeldKey),
     Failed(Error),
 }
@@ -29,7 +29,7 @@ impl From<Error> for Setback {
 }
 
 impl Coordinator {
-    /// Makes one attempt. Returns the commit that there is under the name: its own, or that of an earlier call.
+    /// Runs one commit attempt. Returns the commit recorded under `name`, which may be that of an earlier call.
     pub(crate) async fn commit(
         &self,
         name: TransactionName,
@@ -60,19 +60,19 @@ impl Coordinator {
             Ok(commit) if commit.number == attempt.number => {
                 self.finish_commit(&attempt, prepared, commit.time);
             }
-            // Whoever meets the locks asks the home.
+            // The locks stay. A request that finds them asks the primary for the outcome.
             Err(Setback::Failed(Error::OutcomeUnknown { .. })) => {}
             _ => self.finish_abort(&attempt, prepared),
         }
         match decided {
             Ok(commit) => self.acknowledge(&attempt.name, commit, deadline).await,
             Err(Setback::Failed(error)) => Err(error),
-            // Only now, with its own locks on their way out, may it wait for another's.
+            // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
             Err(Setback::Locked(held)) => self.clear(held, deadline).await.and(Err(Error::Conflict)),
         }
     }
 
-    /// Takes out the accesses that are not in the home's partition.
+    /// Removes and returns the accesses outside the primary partition.
     fn take_others(
         &self,
         accesses: &mut Vec<Access>,
@@ -87,7 +87,7 @@ impl Coordinator {
         self.by_group(accesses.extract_if(.., is_other), |access| &access.key)
     }
 
-    /// Returns the time that the commit has to come after.
+    /// Prepares all secondary partitions. Returns the timestamp that the commit must exceed.
     async fn prepare_all(
         &self,
         attempt: &Attempt,
@@ -98,7 +98,7 @@ impl Coordinator {
         let vote = |(_, accesses)| self.prepare(attempt, after, accesses, deadline);
         match others.len() {
             0 => Ok(after),
-            // The most common case does without the allocations of `join_all`.
+            // The most common case avoids the allocations of `join_all`.
             1 => Ok(after.max(vote(others.remove(0)).await?)),
             _ => {
                 let votes = join_all(others.into_iter().map(vote)).await;
@@ -130,7 +130,7 @@ impl Coordinator {
                 if mutated("coordinator/silence-taken-for-abort") {
                     return Err(Error::of_route(error).into());
                 }
-                // The commit may still be on its way. Whichever of the two is first in the home's log stands.
+                // The commit may still be in flight. Of commit and abort, the first in the primary's log wins.
                 match self.persist(deadline, || self.abort(attempt, deadline)).await {
                     Ok(Verdict::Forgotten { .. }) | Err(_) => return Err(unknown().into()),
                     Ok(verdict) => Reply::Decided(verdict),
@@ -156,7 +156,7 @@ impl Coordinator {
         })
     }
 
-    /// Holds a commit back until its time is past. It holds no lock for that: the other partitions finish meanwhile.
+    /// Performs the clock-bound wait for a commit. No lock is held for the wait: the secondary partitions finish concurrently.
     async fn acknowledge(
         &self,
         name: &TransactionName,
@@ -167,7 +167,7 @@ impl Coordinator {
         is_past.then_some(commit).ok_or_else(|| Error::OutcomeUnknown { name: name.clone() })
     }
 
-    /// The commit under the name, if the nearest replica of its home knows of one.
+    /// Returns the commit under `name`, if the nearest replica of the primary has applied it.
     pub(crate) async fn recall(
         &self,
         name: &TransactionName,
@@ -180,7 +180,7 @@ impl Coordinator {
         }
     }
 
-    /// The commit under the name. If there is none, there never will be.
+    /// Returns the commit under `name`. If there is none, prevents any future commit under `name`.
     pub(crate) async fn withdraw(
         &self,
         name: &TransactionName,

@@ -1,7 +1,8 @@
-//! Locks in doubt: whoever meets one asks its home, and in the end has the home decide.
+//! Resolution of in-doubt locks. A request that finds a lock asks the holder's primary partition for the outcome, and aborts the holder
+//! after `lock_timeout`.
 //!
-//! Patience is counted by the monotonic clock of whoever waits. Log time would not do, for it stands still in a group that nobody writes
-//! to; nor would a wall clock, for one that is ahead would abort everybody.
+//! The timeout uses the waiter's monotonic clock. Log time does not advance in an idle group, and a wall clock that is ahead would abort
+//! every transaction.
 
 use consensus_api::Time;
 
@@ -13,13 +14,13 @@ use crate::protocol::{Answer, HeldKey, Query, Reply, Step, Verdict};
 use crate::route::Freshness;
 use crate::time::HybridTime;
 
-/// What became of a lock.
+/// The result of resolving a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fate {
-    /// Its holder has committed at this time.
+    /// The holder committed at this timestamp.
     Committed(HybridTime),
     Aborted,
-    /// It is no longer there: read the key again, from so fresh a state.
+    /// The lock no longer exists. The caller must read the key again, with at least this freshness.
     Gone(Freshness),
 }
 
@@ -41,7 +42,7 @@ impl Coordinator {
         self.ask_home(Step::Abort(attempt.clone()), deadline).await
     }
 
-    /// As [`abort`](Self::abort), for the holder of a lock: the partition that gave it the lock has accepted its name.
+    /// Aborts the holder of a lock unless it is decided. The holder's timestamp is trusted, because the partition that granted the lock accepted it.
     pub(super) async fn abort_holder(&self, held: &HeldKey, deadline: Time) -> Result<Verdict, Error> {
         self.hear(held.holder.name.born);
         self.abort(&held.holder, deadline).await
@@ -55,8 +56,8 @@ impl Coordinator {
         }
     }
 
-    /// Waits until the lock's holder is decided or the lock is gone, and aborts a holder that takes too long. A decision is final, so
-    /// any replica that has one may tell it.
+    /// Waits until the lock's holder is decided or the lock is gone, and aborts the holder after `lock_timeout`. Decisions are final, so
+    /// they can be read from any replica.
     pub(super) async fn resolve(&self, held: &HeldKey, deadline: Time) -> Result<Fate, Error> {
         let patience = self.clock.now() + self.config.lock_timeout;
         let (mut looks, mut freshness) = (0_u32, Freshness::Any);
@@ -73,7 +74,7 @@ impl Coordinator {
                     return Ok(Fate::Committed(time));
                 }
                 self.finish_abort(&held.holder, [held.key.clone()].into());
-                // A holder that is forgotten may have committed, if its lock was seen on a replica that lags.
+                // A holder whose outcome has expired may have committed, if its lock was read from a lagging replica.
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
                     return Ok(Fate::Aborted);
                 }
@@ -81,7 +82,7 @@ impl Coordinator {
                     freshness = Freshness::Linearizable;
                 }
             }
-            // A coordinator that gives up frees its locks without a word to the home.
+            // A coordinator that gives up releases its locks without recording an abort in the primary.
             if self.query(Query::Holds(held.clone()), freshness, deadline).await? == Answer::Holds(false) {
                 return Ok(Fate::Gone(freshness));
             }
@@ -93,7 +94,7 @@ impl Coordinator {
         }
     }
 
-    /// As [`resolve`](Self::resolve), for a writer: its next command to that partition takes the lock away.
+    /// Calls [`resolve`](Self::resolve) for a writer, and queues the release of the lock for the next command to the lock's partition.
     pub(super) async fn clear(&self, held: HeldKey, deadline: Time) -> Result<Fate, Error> {
         let fate = self.resolve(&held, deadline).await?;
         if let Fate::Committed(time) = fate {

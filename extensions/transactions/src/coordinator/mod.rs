@@ -1,4 +1,4 @@
-//! [`Coordinator`]: a host's side of the protocol. It has no state that anybody else needs, so its death blocks nobody.
+//! [`Coordinator`]: a host's side of the transaction protocol. No other host needs its state, so its crash blocks no transaction.
 
 mod commit;
 mod doubt;
@@ -25,7 +25,7 @@ use crate::route::{Freshness, Route};
 use crate::small_bytes::SmallBytes;
 use crate::time::{sleep_until, within};
 
-/// The longest pause before the second try; it doubles up to [`PAUSE_MAX`].
+/// Upper bound of the first backoff. The bound doubles with each retry, up to [`BACKOFF_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(128);
 
@@ -41,7 +41,7 @@ pub(crate) struct Coordinator {
     outbox: Outbox,
 }
 
-/// What is behind our locks is whole after every statement.
+/// Locks a mutex and ignores poisoning: the data behind this module's mutexes is consistent after every statement.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -65,7 +65,7 @@ impl Coordinator {
         self.route.group_of(key).ok_or_else(|| Error::unavailable("the map of partitions is not known yet"))
     }
 
-    /// The items in one list for each partition, sorted by group.
+    /// Returns the items in one list for each partition, sorted by group.
     fn by_group<T, L: Default + Extend<T>>(
         &self,
         items: impl IntoIterator<Item = T>,
@@ -83,7 +83,7 @@ impl Coordinator {
         Ok(groups)
     }
 
-    /// Proposes the step, with the chores that wait for its partition.
+    /// Proposes `step`, and piggybacks the pending lock resolutions of its partition.
     async fn send(&self, step: Step, deadline: Time) -> Result<Reply, RouteError> {
         let key = step.keys().next().filter(|_| !self.outbox.is_empty());
         let group = key.and_then(|key| self.route.group_of(key));
@@ -134,14 +134,14 @@ impl Coordinator {
         Ok(answer)
     }
 
-    /// Pauses before the next try, the longer the more `tries` were made, and at random, so that rivals draw apart.
+    /// Sleeps for an exponential backoff. Jitter separates competing transactions.
     async fn pause(&self, tries: u32) {
         let longest = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(tries)).min(PAUSE_MAX);
         let pause = locked(&self.prng).between(longest / 2, longest);
         sleep_until(&*self.clock, self.clock.now() + pause).await;
     }
 
-    /// Returns when it is time for another try, or else the error.
+    /// Backs off and returns `Ok` if the request should be retried. Returns `error` if it is permanent or the deadline has passed.
     pub(crate) async fn before_retry(
         &self,
         error: Error,
@@ -156,7 +156,7 @@ impl Coordinator {
         if !error.is_transient() {
             return Err(error);
         }
-        // The first failure mostly comes of a stale replica or map, which it has brought up to date.
+        // The first retry is immediate: the usual cause is a stale replica or map, which the failed attempt has refreshed.
         if let Some(paused) = tries.checked_sub(1) {
             self.pause(paused).await;
         }
@@ -164,7 +164,7 @@ impl Coordinator {
         if self.clock.now() < deadline { Ok(()) } else { Err(error) }
     }
 
-    /// Repeats what fails for a reason that passes, until the deadline.
+    /// Retries `work` after transient errors, until the deadline.
     async fn persist<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

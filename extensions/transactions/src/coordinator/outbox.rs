@@ -1,6 +1,7 @@
-//! [`Outbox`]: chores that wait for a ride. Under load, finishing a transaction takes no entry and no sync of its own.
+//! [`Outbox`]: pending lock resolutions, piggybacked on the next command to their partition. Under load, finishing a transaction
+//! needs no log entry and no sync of its own.
 //!
-//! Nothing depends on a chore arriving: one that is lost or finds no room is made again by whoever meets its lock, or by a sweeper.
+//! Delivery is best effort. A resolution that is lost or dropped is recreated by the next request that finds the lock, or by a sweeper.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,31 +20,31 @@ use crate::protocol::{Chore, HeldKey, Keys, Step};
 use crate::small_bytes::SmallBytes;
 use crate::time::{HybridTime, within};
 
-/// How long the chores of a commit wait for a ride. Its locks delay no reader meanwhile: the home tells what they stand for.
+/// Time that the resolutions of a commit wait to be piggybacked. Readers are not delayed meanwhile: they get the outcome from the primary.
 const LINGER: Duration = Duration::from_millis(10);
 const OUTBOX_BYTES_MAX: usize = 16 << 20;
-/// A command takes no further chore once it has so much.
+/// Size at which a command takes no further resolution.
 const RIDE_BYTES_MAX: usize = 64 << 10;
-/// What a chore takes besides its keys, roughly.
+/// Approximate size of a resolution without its keys.
 const CHORE_BYTES: usize = 128;
-/// Commands under way that carry only chores.
+/// Maximum number of in-flight commands that carry only resolutions.
 const DELIVERIES_MAX: usize = 1024;
-/// How many of the newest chores are searched for one that a new one would repeat.
+/// Number of the newest resolutions that are searched for a duplicate of a new resolution.
 const SEARCHED_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Outbox {
     queues: Mutex<Queues>,
-    /// Rung when a chore is due before the courier would wake.
+    /// Wakes the flush task when a resolution is due before `Queues::flush_at`.
     bell: Notify,
 }
 
 #[derive(Default)]
 struct Queues {
-    /// A queue that was emptied stays for the next chore, until the courier looks.
+    /// The queue of each partition. An empty queue is kept for reuse until the flush task runs.
     by_group: BTreeMap<GroupId, Queue>,
     bytes: usize,
-    /// When the courier looks next; `None` if it waits for the bell.
+    /// Next wake-up of the flush task; `None` if the task waits for `Outbox::notify` only.
     alarm: Option<Time>,
 }
 
@@ -52,14 +53,14 @@ struct Queue {
     chores: VecDeque<(Chore, Option<Arc<Settlement>>)>,
 }
 
-/// The chores that one command takes along.
+/// The resolutions that are piggybacked on one command.
 #[derive(Default)]
 pub(super) struct Errands {
     pub(super) chores: Vec<Chore>,
     pub(super) settlements: SmallVec<[Arc<Settlement>; 2]>,
 }
 
-/// Counts the partitions that have yet to finish a commit.
+/// Counter of the secondary partitions that have yet to finish a commit.
 pub(super) struct Settlement {
     name: TransactionName,
     left: AtomicUsize,
@@ -97,7 +98,7 @@ impl Outbox {
         locked(&self.queues).bytes == 0
     }
 
-    /// The oldest chores for that group, as many as one command takes.
+    /// Removes and returns the oldest resolutions for `group`, up to about `BATCH_BYTES_MAX`.
     pub(super) fn take(&self, group: GroupId) -> Errands {
         let mut queues = locked(&self.queues);
         let (mut errands, mut bytes) = (Errands::default(), 0);
@@ -116,11 +117,11 @@ impl Outbox {
         errands
     }
 
-    /// The groups whose chores are due, and when the next are.
+    /// Returns the groups whose resolutions are due, and the next flush deadline.
     fn due(&self, now: Time) -> (Vec<GroupId>, Option<Time>) {
         let mut queues = locked(&self.queues);
         queues.by_group.retain(|_, queue| !queue.chores.is_empty());
-        // An alarm stays when its chores have got a ride. Otherwise each of the next ones would ring the bell.
+        // Keep the flush deadline even if its resolutions were piggybacked. Otherwise every new resolution would wake the flush task.
         let pending = queues.alarm.filter(|alarm| *alarm > now);
         queues.alarm = queues.by_group.values().map(|queue| queue.due).chain(pending).min();
         let due = queues.by_group.iter().filter(|(_, queue)| queue.due <= now);
@@ -129,7 +130,7 @@ impl Outbox {
 }
 
 impl Coordinator {
-    /// Has the partitions of `keys` write what the attempt has prepared, and then tells its home.
+    /// Queues the commit of the attempt's prepared writes in the partitions of `keys`. The primary is notified once all have finished.
     pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Keys, time: HybridTime) {
         if keys.is_empty() {
             return;
@@ -143,7 +144,7 @@ impl Coordinator {
         }
     }
 
-    /// Finishes another's commit in the one partition in which its lock was met.
+    /// Queues the commit of another coordinator's attempt, only in the partition in which its lock was found.
     pub(super) fn finish_for(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
         if let Ok(group) = self.group_of(&key) {
             let chore = Chore::Finish { attempt: holder, keys: smallvec![key], committed: Some(time) };
@@ -151,7 +152,7 @@ impl Coordinator {
         }
     }
 
-    /// Frees the attempt's locks without delay: the home may know nothing of this abort, and then others wait for them.
+    /// Releases the attempt's locks without delay. The primary may have no record of this abort, in which case other requests wait for the locks.
     pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Keys) {
         for (group, keys) in self.by_group(keys, |key| key).unwrap_or_default() {
             let chore = Chore::Finish { attempt: attempt.clone(), keys, committed: None };
@@ -167,7 +168,7 @@ impl Coordinator {
         }
     }
 
-    /// The courier: sends the chores that got no ride in time. It never returns.
+    /// Runs the flush task, which sends the resolutions that were not piggybacked in time. Never returns.
     pub(crate) async fn deliver(self: Arc<Self>) {
         let mut under_way = JoinSet::new();
         loop {

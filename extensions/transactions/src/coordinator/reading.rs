@@ -1,4 +1,4 @@
-//! Reads: of a transaction, at a moment, and of the present.
+//! Reads within a transaction, snapshot reads at a timestamp, and reads of the current state.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 use crate::view::View;
 
-/// The keys of one query. A read holds up its partition while it runs, and its answer may have to fit into a frame of 16 MiB: each key
-/// may have a value and a prepared write of 512 KiB.
+/// Maximum number of keys in one query. A read blocks its partition while it runs, and its response may have to fit into a frame of
+/// 16 MiB: each key may have a value and a prepared write of 512 KiB.
 const QUERY_KEYS_MAX: usize = 15;
 
 impl Coordinator {
-    /// The newest version that a replica knows of. It may be out of date: the commit checks it.
+    /// Returns the newest version of `key` on a replica. The version may be stale; the commit validates it.
     pub(crate) async fn newest(
         &self,
         key: &SmallBytes,
@@ -53,7 +53,7 @@ impl Coordinator {
         }
     }
 
-    /// The keys of one query each.
+    /// Splits `keys` into batches that each fit one query.
     fn batches(&self, keys: &[SmallBytes]) -> Result<Vec<Vec<SmallBytes>>, Error> {
         let groups: ByGroup<Vec<_>> = self.by_group(keys.iter().cloned(), |key| key)?;
         Ok(groups
@@ -63,13 +63,13 @@ impl Coordinator {
             .collect())
     }
 
-    /// Reads at a moment that is not before any commit of these keys that was answered before this call.
+    /// Reads `keys` at a timestamp that includes every commit to them that was acknowledged before this call.
     pub(crate) async fn read(&self, keys: &[SmallBytes], deadline: Time) -> Result<View, Error> {
         let view = self.persist(deadline, || self.try_read(keys, deadline)).await?;
         if mutated("coordinator/reader-does-not-wait") {
             return Ok(view);
         }
-        // It may show a commit that is still being waited out, and whoever reads later must see that, too.
+        // The view may include a commit whose clock-bound wait has not ended. Every later read must include that commit too.
         let is_past = self.wait_past(view.moment(), deadline).await;
         is_past.then_some(view).ok_or(Error::NoClockBound)
     }
@@ -97,7 +97,7 @@ impl Coordinator {
         })
     }
 
-    /// The latest time of the partitions, and of the commits that they have prepared but not yet heard of.
+    /// Returns the highest of the partitions' closed timestamps and the timestamps of commits that they have prepared but not yet finished.
     async fn present(
         &self,
         answers: Vec<(HybridTime, Vec<Row>)>,
@@ -114,10 +114,10 @@ impl Coordinator {
         Ok(try_join_all(asked).await?.into_iter().flatten().fold(closed, HybridTime::max))
     }
 
-    /// When the holder committed, if it has by now.
+    /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not committed.
     async fn commit_time(&self, held: HeldKey, deadline: Time) -> Result<Option<HybridTime>, Error> {
         match self.verdict(&held.holder, Freshness::Linearizable, deadline).await? {
-            // Only its partition can still tell: ask that again, once the lock is gone.
+            // The primary's record has expired. Retry the read of the lock's partition once the lock is gone.
             Some(Verdict::Forgotten { .. }) => self.resolve(&held, deadline).await.and(Err(Error::Conflict)),
             verdict => Ok(verdict.and_then(|verdict| verdict.time_of(&held.holder))),
         }
@@ -142,7 +142,7 @@ impl Coordinator {
         Ok(View::new(moment, try_join_all(asked).await?.into_iter().flatten().collect()))
     }
 
-    /// It waits only for locks that were there when the moment was closed, so writers cannot starve it.
+    /// Reads keys of one partition at `moment`. Waits only for locks that existed when `moment` was closed, so writers cannot starve the read.
     async fn batch_at(
         &self,
         moment: HybridTime,
@@ -171,7 +171,7 @@ impl Coordinator {
                         }
                     }
                 }
-                // The replica that answers is not the one that closed the moment, and lags.
+                // The response came from a lagging replica that has not applied the `Close` yet.
                 Answer::Open if is_closed => freshness = Freshness::Linearizable,
                 Answer::Open => {
                     self.close(first, moment, deadline).await?;
@@ -193,7 +193,7 @@ impl Coordinator {
         }
     }
 
-    /// The row's version at the moment, or from how fresh a state it has to be read again.
+    /// Returns the row's key with its version at `moment`, or with the freshness at which the key must be read again.
     async fn row_at(
         &self,
         moment: HybridTime,

@@ -1,7 +1,8 @@
-//! The sweeper: ends what dead coordinators left in the partitions that this host leads, and has idle ones collect their garbage.
+//! The sweeper: a background task for the partitions that this host leads. It resolves the locks and commits of crashed coordinators,
+//! and triggers garbage collection in idle partitions.
 //!
-//! It looks at the local replica, and writes only where something is left. A round waits for no write, so a
-//! partition that does not answer delays only what needs that partition.
+//! The sweeper reads the local replica, and writes only where there is work. A round waits for no write, so an unavailable partition
+//! delays only the work that needs that partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,10 +20,10 @@ use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 use crate::time::{millis, sleep_until};
 
-/// The questions that one home is asked at once.
+/// Maximum number of concurrent abort requests to one primary.
 const QUESTIONS_MAX: usize = 128;
 
-/// What may take long. Each is under way at most once.
+/// Key of a background job that may block for long. At most one job per key is in flight.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     BreakLocks { home: GroupId },
@@ -48,7 +49,7 @@ impl Jobs {
 }
 
 impl Coordinator {
-    /// Never returns.
+    /// Runs a sweep every `lock_timeout`. Never returns.
     pub(crate) async fn sweep(self: Arc<Self>) {
         let (mut suspects, mut jobs) = (BTreeSet::new(), Jobs::default());
         loop {
@@ -68,7 +69,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends what is left of the `suspects`, which the last round saw already. Returns the attempts that it sees itself.
+    /// Resolves the remaining `suspects`, which are the attempts that the previous round found. Returns the attempts that this round finds.
     async fn sweep_once(
         self: &Arc<Self>,
         suspects: &BTreeSet<Attempt>,
@@ -97,7 +98,7 @@ impl Coordinator {
         seen
     }
 
-    /// All that is left in the partition of the key, or as much as it tells by the deadline.
+    /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive before the deadline.
     async fn leftovers(&self, key: &SmallBytes, deadline: Time) -> Leftovers {
         let (mut all, mut query) = (Leftovers::default(), Query::Leftovers(key.clone()));
         while let Ok(Answer::Leftovers(mut page)) = self.query(query, Freshness::Any, deadline).await {
@@ -113,7 +114,7 @@ impl Coordinator {
         all
     }
 
-    /// Of one home. What fails here is still there for a later round.
+    /// Resolves locks whose holders have the same primary. A later round retries the failures.
     async fn break_locks(self: Arc<Self>, locks: Vec<HeldKey>) {
         for locks in locks.chunks(QUESTIONS_MAX) {
             let deadline = self.deadline();
@@ -132,8 +133,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// A guess by this host's wall clock, because an idle log's time stands still. The tablet decides by the time of the entry,
-    /// which is also worth one if the two clocks disagree.
+    /// Estimates by this host's wall clock whether the partition has garbage, because log time does not advance in an idle log. The tablet
+    /// decides by the time of the entry. A large difference in either direction justifies an entry.
     fn has_garbage(&self, leftovers: &Leftovers) -> bool {
         let now = self.wall().0;
         let is_older = |since: Option<u64>, age| since.is_some_and(|since| now.abs_diff(since) > millis(age));

@@ -1,7 +1,8 @@
-//! The coordinator's time: its wall clock as far as partitions take it, and what it has heard from them.
+//! The coordinator's timestamps: from its wall clock, within the range that partitions accept, and from the partitions' responses.
 //!
-//! A wall clock that is ahead of log time is wrong, or all were stepped forward and log time is catching up. That is so for less than a
-//! day only. Within that day the coordinator need not know which it is: it goes on by log time, and moves nobody's time in either case.
+//! A wall clock is ahead of log time either because it is wrong, or because all clocks were stepped forward and log time is catching up.
+//! Log time lags in this way only for steps of less than a day. The coordinator need not tell the 2 cases apart: it uses log time, and
+//! so advances no other clock.
 
 use std::time::Duration;
 
@@ -14,18 +15,18 @@ use crate::protocol::{Chore, Limits, Reply, Step};
 use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, millis, sleep_until, within};
 
-/// Log time that is so far behind the clocks of a majority follows them at once.
+/// Lag behind a majority's wall clocks, in milliseconds, from which log time jumps to them at once.
 const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
-/// By then the members of a partition have compared their clocks, which they do every twenty heartbeats.
+/// Time within which the members of a partition compare their clocks. They do so every 20 heartbeats.
 const COMPARED_WITHIN: Duration = Duration::from_secs(3);
 const COMPARISON_PAUSE: Duration = Duration::from_millis(250);
-/// The partition of this key is asked for the time. A host goes back to its wall clock once that one has caught up.
+/// Key of the partition that is asked for its log time. A host returns to its wall clock once that partition has caught up.
 const WITNESS: SmallBytes = SmallBytes::new();
 
 pub(super) struct Timing {
-    /// Takes in only what partitions have accepted, and so recovers at once when a wrong wall clock is set.
+    /// The highest timestamp that a partition has accepted. Excludes the local wall clock, so correcting that clock takes effect at once.
     heard: HybridClock,
-    /// A time that partitions take, and when it was that: the wall clock before it was stepped, or log time.
+    /// A time that partitions accept (log time, or the wall clock before a step), and the monotonic time of that reading.
     anchor: (LogTime, Time),
 }
 
@@ -39,7 +40,7 @@ impl Coordinator {
     pub(crate) fn now(&self) -> HybridTime {
         let wall = self.clock.wall();
         let mut timing = locked(&self.timing);
-        // With the wait, a time that is certainly far in the future would hold up every commit that it is passed on to.
+        // With the clock-bound wait, a timestamp far in the future would block every commit that it is propagated to.
         let mut is_harmful =
             self.config.clock_bound_wait && self.is_too_far(timing.heard.last().wall(), wall);
         is_harmful &= !mutated("timing/future-passed-on");
@@ -50,19 +51,20 @@ impl Coordinator {
         timing.heard.peek(self.instead_of(wall, &timing).unwrap_or(wall))
     }
 
-    /// The wall clock, or what stands in for it after a step.
+    /// Returns the wall clock, or its substitute after a step.
     pub(super) fn wall(&self) -> LogTime {
         let wall = self.clock.wall();
         self.instead_of(wall, &locked(&self.timing)).unwrap_or(wall)
     }
 
-    /// The time to go by, if log time may have yet to catch up with the wall clock. The wait needs the true time, and takes no other.
+    /// Returns a substitute for the wall clock while log time may still be catching up with a step. Always `None` with the clock-bound
+    /// wait, which needs the true time.
     fn instead_of(&self, wall: LogTime, timing: &Timing) -> Option<LogTime> {
         if mutated("timing/step-followed") {
             return None;
         }
         let (then, since) = timing.anchor;
-        // Mostly the anchor is a moment old, which spares a look at the monotonic clock.
+        // The anchor is usually recent, which saves a read of the monotonic clock.
         if !self.is_too_far(wall, then) || self.config.clock_bound_wait {
             return None;
         }
@@ -74,7 +76,7 @@ impl Coordinator {
         Duration::from_millis(time.millis_since(ahead_of)) > self.config.clock_ahead_max
     }
 
-    /// Moves the anchor up to the wall clock, unless that was stepped. Returns whether it was.
+    /// Moves the anchor to the wall clock, unless the wall clock was stepped. Returns true if it was stepped.
     pub(super) fn check_wall(&self) -> bool {
         let mut timing = locked(&self.timing);
         let (wall, now) = (self.clock.wall(), self.clock.now());
@@ -85,7 +87,7 @@ impl Coordinator {
         is_stepped
     }
 
-    /// Learns how far log time has come, from the refusal of a moment that no partition ever closes.
+    /// Sets the anchor to log time, by proposing to close `HybridTime::MAX`: the rejection contains the log time.
     pub(super) async fn ask_log_time(&self) {
         let step = Step::Close { key: WITNESS, moment: HybridTime::MAX };
         if let Ok(Reply::ClockAhead(refused)) = self.send(step, self.deadline()).await {
@@ -97,8 +99,9 @@ impl Coordinator {
         locked(&self.timing).heard.advance(time);
     }
 
-    /// The limits for a command. Times that one partition has accepted need no check by another: a majority has vouched for them, and
-    /// whatever comes after a commit there must have a later time. Not so with the wait, which would have to wait them out.
+    /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from `clock_ahead_max` in the others: a
+    /// majority has confirmed it, and anything after a commit there needs a later timestamp. There is no exemption with the clock-bound
+    /// wait, which would have to wait for such a timestamp.
     pub(super) fn limits_for(&self, step: &Step, chores: &[Chore]) -> Limits {
         let mut limits = self.config.limits();
         let latest = chores.iter().map(Chore::time).fold(step.time(), HybridTime::max);
@@ -110,7 +113,8 @@ impl Coordinator {
         limits
     }
 
-    /// A time that came from one partition may be a little too early for another, and is right a moment later. Any other is wrong.
+    /// Converts a rejected timestamp into an error. The error is transient if the timestamp came from another partition, whose log time
+    /// may be slightly ahead. Otherwise it is permanent.
     pub(super) fn clock_error(&self, refused: ClockAhead) -> Error {
         let mut timing = locked(&self.timing);
         if self.is_too_far(self.clock.wall(), refused.clock()) {
@@ -123,7 +127,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether a time of this host's wall clock that was refused is worth another try, for a request with that deadline.
+    /// Returns true if a request should be retried after a partition rejected a timestamp from this host's wall clock.
     pub(super) async fn appeal(&self, refused: ClockAhead, deadline: Time) -> bool {
         if self.is_too_far(refused.time.wall(), self.clock.wall()) {
             false
@@ -134,7 +138,7 @@ impl Coordinator {
         }
     }
 
-    /// Each log catches up by itself. Returns whether another partition vouches for the time.
+    /// Returns true if the partition of `REFERENCE_KEY` accepts `moment`. Each log catches up with a clock step independently.
     async fn ask_witness(&self, moment: HybridTime, deadline: Time) -> bool {
         if mutated("timing/no-witness") {
             return false;
@@ -149,7 +153,8 @@ impl Coordinator {
         is_accepted
     }
 
-    /// Log time follows so far a step at once, as soon as the members have seen that all made it. Pauses, if they may not have yet.
+    /// Sleeps and returns true if the members may not have compared their clocks yet. After the comparison, log time follows a step of
+    /// `LOG_LAG_MS_MAX` or more at once.
     async fn await_comparison(&self, deadline: Time) -> bool {
         let again = self.clock.now() + COMPARISON_PAUSE;
         let spent = self.config.request_deadline.saturating_sub(deadline.since(again));
@@ -161,7 +166,7 @@ impl Coordinator {
         is_worth_it
     }
 
-    /// Refuses, with the clock-bound wait, a partition's time that no commit could wait out.
+    /// With the clock-bound wait, rejects a partition's closed timestamp if it is too far ahead for a commit to wait for it.
     pub(super) fn check_closed(&self, time: HybridTime) -> Result<(), Error> {
         let mut is_ahead = self.config.clock_bound_wait && self.is_too_far(time.wall(), self.clock.wall());
         is_ahead &= !mutated("timing/future-written-to");
@@ -172,12 +177,12 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Whether this host has gone back to log time since it gave out the time that was refused.
+    /// Returns true if this host has fallen back to log time since it issued the rejected timestamp.
     pub(crate) fn has_gone_back(&self, refused: ClockAhead) -> bool {
         !self.config.clock_bound_wait && self.now() < refused.time
     }
 
-    /// With the clock-bound wait, a time that is not before the true one.
+    /// Returns an upper bound of the true time, or `None` if the clock-bound wait is off.
     pub(super) fn latest(&self) -> Result<Option<HybridTime>, Error> {
         if !self.config.clock_bound_wait {
             return Ok(None);
@@ -186,7 +191,7 @@ impl Coordinator {
         Ok(Some(HybridTime::at(now.latest)))
     }
 
-    /// The clock-bound wait, if the table has it. Returns whether it ended in time.
+    /// Performs the clock-bound wait, if it is enabled. Returns false if the deadline passed first.
     pub(super) async fn wait_past(&self, moment: HybridTime, deadline: Time) -> bool {
         let mut waits = self.config.clock_bound_wait;
         waits &= !mutated("coordinator/no-clock-bound-wait");
@@ -197,7 +202,8 @@ impl Coordinator {
         within(&*self.clock, deadline, clock.wait_past(moment)).await.is_some()
     }
 
-    /// With the clock-bound wait, waits until the moment may have come. If a partition took it in earlier, all commits would wait for it.
+    /// With the clock-bound wait, waits until the upper bound of the true time reaches `moment`. If a partition observed `moment` earlier,
+    /// all its commits would have to wait for `moment`.
     pub(crate) async fn wait_for(&self, moment: HybridTime, deadline: Time) -> Result<(), Error> {
         if mutated("timing/future-closed") {
             return Ok(());

@@ -1,4 +1,4 @@
-//! [`Locks`]: what prepared attempts hold until they are finished.
+//! [`Locks`]: the locks that prepared attempts hold until they are finished.
 
 use std::ops::Bound;
 
@@ -11,10 +11,10 @@ use crate::small_bytes::SmallBytes;
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
-/// The attempts that may share the lock of a key which they only read.
+/// Maximum number of attempts that share the read lock of a key.
 const READERS_MAX: usize = 256;
 
-/// A key has one lock that writes, or any number that only read. Nobody queues for a lock, so there are no deadlocks.
+/// The lock table. A key has either one write lock or several read locks. There is no wait queue, so there are no deadlocks.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
     by_key: TailMap<SmallBytes, SmallVec<[Lock; 1]>>,
@@ -24,7 +24,7 @@ pub(super) struct Locks {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 struct Lock {
     holder: Attempt,
-    /// The holder does not commit before this.
+    /// Lower bound of the holder's commit timestamp.
     time: HybridTime,
     write: Option<Write>,
 }
@@ -38,7 +38,7 @@ impl Locks {
         self.of(key).iter().any(|lock| lock.holder == *holder)
     }
 
-    /// A lock of another attempt that is in the way of this access.
+    /// Returns a lock of another attempt that conflicts with `access`.
     pub(super) fn obstacle(&self, attempt: &Attempt, access: &Access) -> Option<HeldKey> {
         let locks = self.of(&access.key);
         let needs_all = access.write.is_some() || locks.len() >= READERS_MAX;
@@ -47,13 +47,13 @@ impl Locks {
         Some(HeldKey { key: access.key.clone(), holder: lock.holder.clone() })
     }
 
-    /// The prepared write of the key, if it may commit at or before `moment`.
+    /// Returns the prepared write of `key`, if it may commit at or before `moment`.
     pub(super) fn intent(&self, key: &SmallBytes, moment: HybridTime) -> Option<(Attempt, Write)> {
         let lock = self.of(key).first().filter(|lock| lock.time <= moment)?;
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
 
-    /// Locks a key that has no [obstacle](Self::obstacle). A lock that the attempt has already stays as it is.
+    /// Locks a key that has no [conflicting lock](Self::conflicting_lock). Does nothing if `holder` already locks the key.
     pub(super) fn acquire(&mut self, holder: &Attempt, Access { key, write, .. }: Access, time: HybridTime) {
         if !self.holds(&key, holder) {
             self.by_holder.update(holder.clone(), |keys| keys.push(key.clone()));
@@ -61,7 +61,7 @@ impl Locks {
         }
     }
 
-    /// Frees all locks of the attempt, and passes on the writes that it had prepared.
+    /// Releases all locks of `holder`, and passes its prepared writes to `prepared`.
     pub(super) fn release(&mut self, holder: &Attempt, mut prepared: impl FnMut(SmallBytes, Write)) {
         for key in self.by_holder.remove(holder).unwrap_or_default() {
             let mut locks = self.by_key.remove(&key).unwrap_or_default();
@@ -75,7 +75,7 @@ impl Locks {
         }
     }
 
-    /// One key of each holder, oldest first.
+    /// Returns one locked key of each holder after `after`, oldest holder first.
     pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = HeldKey> {
         let held = |(holder, keys): (&Attempt, &Keys)| {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })

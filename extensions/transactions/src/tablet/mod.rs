@@ -1,4 +1,4 @@
-//! [`Tablet`]: the state machine of one partition of a table. Pure: it has no clock but the log's.
+//! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock input is log time.
 
 mod locks;
 mod outcomes;
@@ -26,39 +26,41 @@ use crate::protocol::{
 use crate::small_bytes::SmallBytes;
 use crate::time::{HybridClock, HybridTime};
 
-/// Each key of a command pays for collecting so many old records: more than it leaves behind.
+/// Number of old records that a command collects for each of its keys. A key adds fewer records than this.
 const COLLECTED_PER_KEY: usize = 4;
-/// The records that [`Step::Collect`] removes at once.
+/// Number of records that [`Step::Collect`] removes at once.
 const COLLECTED_MAX: usize = 1024;
-/// While a limit in bytes is exceeded, a command removes so many records more. However small they are, that is more than it can add.
+/// Number of additional records that a command removes while a byte limit is exceeded. Even the smallest records add up to more bytes
+/// than a command can add.
 const EXCESS_COLLECTED_MAX: usize = TRANSACTION_BYTES_MAX / 128;
-/// A tablet with more keys leaves its node's task: a split visits them all, and would hold up heartbeats.
+/// Key count above which the tablet is applied on a thread instead of the node's task. A split visits all keys, and would delay heartbeats.
 const INLINE_KEYS_MAX: usize = 1 << 16;
-/// Likewise for its history, which a split gets through faster. The default `history_bytes_max` stays below this.
+/// History size above which the tablet is applied on a thread. A split processes history faster than keys. The default
+/// `history_bytes_max` is below this size.
 const INLINE_HISTORY_BYTES_MAX: u64 = 80 << 20;
 
-/// One partition of a [`Table`](crate::Table): versions of values, locks, and decisions. Open `Partitions<Tablet>` and give them to the
-/// table; only it makes commands.
+/// The state machine of one partition of a [`Table`](crate::Table): multi-version values, locks and commit decisions. Open
+/// `Partitions<Tablet>` and pass it to the table; only the table creates commands.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub struct Tablet {
     versions: Versions,
     locks: Locks,
     outcomes: Outcomes,
-    /// What it last showed is *closed*: no write at or before that will come, but from the locks that are there.
+    /// The clock's last value is the *closed timestamp*: only existing locks can still write at or before it.
     clock: HybridClock,
-    /// The log's time. A running maximum, because the upper half of a split continues in another log.
+    /// Log time. A running maximum, because the upper half of a split continues in another log.
     now_ms: u64,
 }
 
 impl Tablet {
-    /// Takes in a coordinator's time, unless it is too far ahead of the log's, which is that of a majority.
+    /// Advances the clock to a coordinator's timestamp, unless the timestamp is too far ahead of log time, which follows a majority's clocks.
     fn observe(&mut self, time: HybridTime, limits: Limits) -> Result<(), Reply> {
         let ahead_max = Duration::from_millis(limits.clock_ahead_max_ms);
         self.clock.observe(time, LogTime(self.now_ms), ahead_max).map_err(Reply::ClockAhead)
     }
 
-    /// A time after all that the tablet has seen. The log's time is no part of it: that may be further ahead than any clock's bound,
-    /// and a clock-bound wait would have to wait it out.
+    /// Returns a timestamp above all that the tablet has observed. Log time is not used: it may be further ahead than any clock's bound,
+    /// and a clock-bound wait would have to wait for it.
     fn tick(&mut self) -> HybridTime {
         self.clock.tick(LogTime::ZERO)
     }
@@ -67,7 +69,7 @@ impl Tablet {
         self.outcomes.of(attempt).map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
     }
 
-    /// Whether what was read is still the newest, and no lock is in the way.
+    /// Checks that the versions that were read are still the newest, and that no lock conflicts.
     fn validate(&self, attempt: &Attempt, accesses: &[Access]) -> Result<(), Reply> {
         for access in accesses {
             if mutated("tablet/blind-write-ignores-locks") {
@@ -99,7 +101,7 @@ impl Tablet {
             Step::Commit { attempt, after, accesses, prepared, answer } => {
                 self.admit(&attempt, limits)?;
                 let checked = self.observe(after, limits).and_then(|()| self.validate(&attempt, &accesses));
-                // The coordinator frees its locks now, so this attempt must never commit.
+                // The coordinator releases the attempt's locks after this rejection, so the attempt must never commit.
                 checked.inspect_err(|_| self.outcomes.end(attempt.clone(), self.now_ms))?;
                 let commit = Commit { number: attempt.number, time: self.tick(), answer };
                 for (key, write) in
@@ -125,8 +127,8 @@ impl Tablet {
         }
     }
 
-    /// Whether the home may decide about the attempt. A name from the future gets no record: making room for others would one day
-    /// forget it, and with it refuse all names before it. That refusal is final only because the router carries a command out at most once.
+    /// Checks that the primary may decide the attempt. A name from the future is rejected without a record: evicting such a record later
+    /// would expire all earlier names. The rejection is final only because the router executes a command at most once.
     fn admit(&mut self, attempt: &Attempt, limits: Limits) -> Result<(), Reply> {
         self.undecided(attempt)?;
         self.observe(attempt.name.born, limits)
@@ -156,7 +158,7 @@ impl Tablet {
                 self.versions.write(key, write, time, self.now_ms);
             }
         });
-        // Whoever writes these keys next, also those that were only read, must come after this commit.
+        // The next write to these keys, including keys that were only read, must get a later timestamp than this commit.
         if !mutated("tablet/commit-time-unheard") {
             self.clock.advance(committed.unwrap_or_default());
         }

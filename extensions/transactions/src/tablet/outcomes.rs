@@ -1,4 +1,4 @@
-//! [`Outcomes`]: what a tablet remembers of transactions that are decided.
+//! [`Outcomes`]: a tablet's records of decided transactions.
 
 use std::ops::Bound;
 
@@ -11,23 +11,23 @@ use crate::tablet::EXCESS_COLLECTED_MAX;
 use crate::tablet::tail_map::TailMap;
 use crate::time::HybridTime;
 
-/// What a record takes in memory besides its key and answer, roughly.
+/// Approximate memory of a record without its key and result.
 const RECORD_BYTES: u64 = 160;
 
-/// Decisions. The first about an attempt stands; and once it is forgotten, nothing under so old a name is taken any more.
+/// The decision records. The first decision about an attempt is final. Once a record expires, all names of its age are rejected.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Outcomes {
-    /// Commits, with the keys that other partitions may still have locked. These never expire: a partition that was down for a week
-    /// must still learn that it has to write.
+    /// Commits, with the keys that secondaries may still have locked. These records never expire: a partition that was down for a week
+    /// must still be able to apply the commit.
     unsettled: TailMap<TransactionName, (Commit, Keys)>,
-    /// The other names of which this is the home, each with the log time of its record: committed, or else withdrawn.
+    /// The other names whose primary is this tablet, each with the log time of its record and its commit (`None` if withdrawn).
     settled: TailMap<TransactionName, (u64, Option<Commit>)>,
-    /// Attempts that were aborted or finished here, and when, so that a command of theirs that comes late does nothing.
+    /// Attempts that were aborted or finished here, each with its log time. Their late commands have no effect.
     ended: TailMap<Attempt, u64>,
-    /// What `settled` and `ended` take.
+    /// Approximate memory of `settled` and `ended`.
     bytes: u64,
-    /// Names that were born before this are too old. It moves only past records that go, and never to the log's time: if that jumps,
-    /// because most clocks were wrong for a moment, new names are still good.
+    /// Names created before this timestamp have expired. The floor moves only past removed records, never to log time, so new names stay
+    /// valid if log time jumps because most clocks were briefly wrong.
     floor: HybridTime,
 }
 
@@ -36,7 +36,7 @@ fn bytes_of(name: &TransactionName, commit: Option<&Commit>) -> u64 {
 }
 
 impl Outcomes {
-    /// What is decided for all attempts under the name.
+    /// Returns the decision that applies to all attempts under `name`.
     pub(super) fn of_name(&self, name: &TransactionName) -> Option<Verdict> {
         if let Some((commit, _)) = self.unsettled.get(name) {
             return Some(Verdict::Committed(commit.clone()));
@@ -83,7 +83,7 @@ impl Outcomes {
         }
     }
 
-    /// Oldest first.
+    /// Returns the unsettled commits after `after`, oldest first.
     pub(super) fn unsettled(&self, after: Option<&Attempt>) -> impl Iterator<Item = Unsettled> {
         let start = after.map_or(Bound::Unbounded, |after| Bound::Included(after.name.clone()));
         let commits = self.unsettled.entries_from(start).map(|(name, (commit, keys))| Unsettled {
@@ -94,19 +94,19 @@ impl Outcomes {
         commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
-    /// The record that goes next: when its name was born, its log time, and whether it is one of `settled`.
+    /// Returns the next record to expire: its name's creation timestamp, its log time, and whether it is in `settled`.
     fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
         let settled = self.settled.first().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
         let ended = self.ended.first().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
         settled.into_iter().chain(ended).min()
     }
 
-    /// The log time of the record that goes next.
+    /// Returns the log time of the next record to expire.
     pub(super) fn since_ms(&self) -> Option<u64> {
         self.oldest().map(|(_, at_ms, _)| at_ms)
     }
 
-    /// Forgets up to `count` records that are old enough, and more for which there is no room.
+    /// Removes up to `count` expired records, and further records while the byte limit is exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
             let Some((born, at_ms, is_settled)) = self.oldest() else { return };
@@ -126,7 +126,7 @@ impl Outcomes {
         }
     }
 
-    /// Decisions go with the key of their home. Both halves keep what has ended, for either may get a late command of it.
+    /// Moves the decisions whose primary key is at or above `at`. Both halves keep `ended`, because either may receive a late command.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let unsettled = self.unsettled.take_where(|name| *name.home >= *at);
         let settled = self.settled.take_where(|name| *name.home >= *at);

@@ -1,4 +1,4 @@
-//! One tablet, command by command.
+//! Unit tests that apply commands to a single tablet.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ const LIMITS: Limits = Limits {
     outcome_bytes_max: u64::MAX,
 };
 
-/// A tablet with the time of its log.
+/// A tablet with a simulated log time.
 #[derive(Clone)]
 struct Log {
     tablet: Tablet,
@@ -223,7 +223,7 @@ fn the_first_decision_stands() {
     committed(log.commit(&Attempt { number: 2, ..lost }, &[], &[]));
 }
 
-/// tikv#921.
+/// Reproduces tikv#921.
 #[test]
 fn a_prepare_that_comes_after_its_transaction_was_aborted_locks_nothing() {
     let mut log = Log::new();
@@ -361,7 +361,7 @@ fn it_leaves_its_nodes_task_for_many_keys_and_not_for_the_default_history() {
     assert!(log.tablet.may_block());
 }
 
-/// A log with something in every part of its state, and a command of each kind.
+/// Returns a tablet with data in every part of its state, and a command of each kind.
 fn specimen() -> (Log, Vec<Command>) {
     let mut log = Log::new();
     let [held, decided, next] = ["x", "a", "b"].map(|home| log.attempt(home));

@@ -1,4 +1,4 @@
-//! [`Versions`]: the values of keys by time. *Patterns of Distributed Systems*, "Versioned Value".
+//! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned Value".
 
 use serde::{Deserialize, Serialize};
 
@@ -10,10 +10,10 @@ use crate::tablet::tail_map::TailMap;
 use crate::tablet::version_map::VersionMap;
 use crate::time::HybridTime;
 
-/// What a version takes in memory besides its key and value, roughly.
+/// Approximate memory of a version without its key and value.
 const VERSION_BYTES: u64 = 160;
 
-/// Every value that a key has had since the horizon.
+/// All versions of all keys since the horizon.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Versions {
     values: VersionMap,
@@ -21,13 +21,13 @@ pub(super) struct Versions {
     replacements: TailMap<(HybridTime, SmallBytes), Replacement>,
     /// The sum of [`Replacement::bytes`].
     history_bytes: u64,
-    /// Earlier moments cannot be read. It moves only when a version goes, so a partition that nobody writes to can be read at any moment.
+    /// The oldest readable timestamp. It moves only when a version is collected, so a partition without writes can be read at any timestamp.
     horizon: HybridTime,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 struct Replacement {
-    /// By the log's time, not the write's: a coordinator whose clock is behind shortens nobody's history.
+    /// Log time of the replacement. The commit timestamp is not used, so a coordinator whose clock is behind does not shorten the history.
     at_ms: u64,
     bytes: u64,
 }
@@ -37,13 +37,13 @@ impl Versions {
         self.horizon
     }
 
-    /// The newest version at or before `moment`.
+    /// Returns the newest version of `key` at or before `moment`.
     pub(super) fn at(&self, key: &SmallBytes, moment: HybridTime) -> Version {
         let found = self.values.at(key, moment);
         found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
     }
 
-    /// Adds a version, which is the key's newest.
+    /// Adds a version, which must be the key's newest.
     pub(super) fn write(&mut self, key: SmallBytes, write: Write, time: HybridTime, now_ms: u64) {
         if mutated("versions/deletion-ignored") {
             let Write(Some(_)) = write else { return };
@@ -55,18 +55,18 @@ impl Versions {
                 self.replacements.insert((time, key.clone()), Replacement { at_ms: now_ms, bytes });
             }
             _ if write.0.is_none() => return,
-            // A deletion goes together with the value that it replaced.
+            // A tombstone is collected together with the value that it replaced, so overwriting it needs no record.
             _ => {}
         }
         self.values.insert(key, time, write);
     }
 
-    /// The log time at which the oldest version that is kept was replaced.
+    /// Returns the log time at which the oldest retained version was replaced.
     pub(super) fn history_since_ms(&self) -> Option<u64> {
         self.replacements.first().map(|(_, replacement)| replacement.at_ms)
     }
 
-    /// Removes up to `count` versions that were replaced long enough ago, and more for which there is no room.
+    /// Removes up to `count` expired versions, and further versions while the byte limit is exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
             let is_kept = |at_ms| {

@@ -1,5 +1,5 @@
-//! Transactions that write keys without reading them: only locks and clocks put these in order. Each writes its number to one key of every
-//! partition, so all three hold the same at every moment.
+//! Transactions that write keys without reading them, so that only locks and clocks order them. Each transaction writes its number to
+//! one key of every partition, so all 3 keys must be equal at every timestamp.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,7 +10,7 @@ use super::stories::SPREAD;
 use super::world::{Ground, HOSTS, Scenario, World};
 use crate::{HybridTime, Table};
 
-/// Returns a moment that is not before its commit, if it has committed.
+/// Writes `number` to all 3 keys. Returns a timestamp at or after the commit, or `None` on error.
 async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
     let mut keys = SPREAD.map(key);
     keys.rotate_left(number as usize % SPREAD.len());
@@ -18,7 +18,7 @@ async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
     Some(table.now())
 }
 
-/// Returns how many views it has checked.
+/// Runs one seed with command faults. Returns the number of views checked.
 fn overwrite_under_pranks(seed: u64) -> usize {
     let scenario = Scenario::new(Ground::Model, seed);
     let (mut world, mut random) = (World::new(scenario), Random::new(seed));

@@ -1,4 +1,4 @@
-//! Seeded bugs, and the law or the story that catches each.
+//! The seeded bugs, and the property or scripted test that catches each bug.
 
 use super::history::{Breach, Law};
 use super::world::{Ground, simulate};
@@ -6,7 +6,7 @@ use super::{blind_writes, clocks, lagging, scenario, stories, sweeping};
 use crate::mutation::SEEDED;
 use crate::tablet::tests as tablet;
 
-/// A bug, the law that it breaks, and the seed from which on that is looked for: any change of the code may move it.
+/// A bug, the property that it violates, and the first seed to try. Any change to the code may move the failing seed.
 type Bug = (&'static str, Law, u64);
 
 const ON_THE_MODEL: [Bug; 19] = [
@@ -31,7 +31,7 @@ const ON_THE_MODEL: [Bug; 19] = [
     ("versions/horizon-stays", Law::Serializable, 0),
 ];
 
-/// Bugs that chance seldom shows.
+/// Bugs that random runs rarely expose, each with a test that does.
 const IN_STORIES: [(&str, fn()); 22] = [
     (
         "coordinator/lagging-replica-awaited",

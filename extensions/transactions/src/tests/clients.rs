@@ -1,4 +1,4 @@
-//! Clients that transact, read, give up at any moment, and ask again on other hosts. They write the [`History`].
+//! Simulated clients that transact, read, cancel at any point, and retry on other hosts. They record the [`History`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,36 +17,36 @@ pub(super) const fn key(key: Key) -> [u8; 1] {
     [b'a' + key]
 }
 
-/// Where the list of a key is put aside when the key is deleted; only some keys ever are. The checkers see both parts as one list, so a
-/// deletion that is lost, early or undone shows as numbers that are missing or double.
+/// Returns the key to which a list is moved when its key is deleted, or `None` for keys that are never deleted. The checkers join both
+/// parts into one list, so a lost, early or undone deletion shows as missing or duplicate numbers.
 fn archive(of: Key) -> Option<Vec<u8>> {
     (of % 4 == 3).then(|| [&key(of)[..], b"'"].concat())
 }
 
-/// The keys of the table that hold these lists, each in the order of its parts.
+/// Returns the table keys that store the lists of `keys`, the archive of each list first.
 pub(super) fn stored(keys: &[Key]) -> Vec<Vec<u8>> {
     keys.iter().flat_map(|it| archive(*it).into_iter().chain([key(*it).to_vec()])).collect()
 }
 
-/// What the clients of all processes share.
+/// State shared by the clients of all processes.
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) history: History,
-    /// Transactions that may be asked for again.
+    /// Named transactions that clients may retry.
     names: Vec<(TransactionName, Plan)>,
     moments: Vec<HybridTime>,
     pub(super) is_over: bool,
 }
 
-/// What a transaction does.
+/// The reads and appends of one transaction.
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) number: u32,
     pub(super) reads: Vec<Key>,
     pub(super) appends: Vec<Key>,
-    /// Its closure returns an error if the lengths of what it read add up to an odd number.
+    /// If true, the closure returns an error when the total length of the lists that it read is odd.
     pub(super) is_choosy: bool,
-    /// It deletes the keys that it appends to, if they have an [`archive`].
+    /// If true, the transaction deletes the keys that it appends to and that have an [`archive`].
     pub(super) deletes: bool,
 }
 
@@ -124,7 +124,7 @@ impl Client {
             if self.notes().is_over {
                 return;
             }
-            // A client that gives up has died, as far as the others can tell.
+            // To the other hosts, a cancelled request looks like a crashed coordinator.
             let gives_up = self.random.one_in(25);
             let patience =
                 if gives_up { Duration::from_micros(self.random.below(15_000)) } else { Duration::MAX };
@@ -197,7 +197,7 @@ impl Client {
         }
     }
 
-    /// Of a recent transaction, which may be answered, lost, or still running elsewhere.
+    /// Retries or looks up a recent transaction, which may be acknowledged, lost, or still running on another host.
     async fn ask_again(&mut self) {
         let place = self.random.below(3) as usize;
         let Some((name, plan)) = self.notes().names.iter().rev().nth(place).cloned() else { return };

@@ -1,4 +1,4 @@
-//! Scripted runs in which wall clocks are stepped, or a reader asks for the future.
+//! Scripted tests in which wall clocks are stepped, or a read has a future timestamp.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{Error, HybridTime, TransactionName};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// How far a table's clock is ahead of the true time.
+/// Returns the lead of a host's table clock over the true time, in milliseconds.
 fn ahead_ms(world: &World, host: u64) -> i64 {
     let shown = world.sim.app(host).unwrap().table.now().wall();
     shown.0.cast_signed() - moment_in(world, Duration::ZERO).wall().0.cast_signed()
@@ -29,7 +29,7 @@ fn with_the_wait(ground: Ground) -> World {
     world
 }
 
-/// Each host appends its number under a name, and reads it at its own time.
+/// Asserts that each host can append its number in a named transaction, and read it back at its own timestamp.
 fn all_hosts_work(world: &mut World, keys: &'static [u8]) {
     for host in 1..=HOSTS {
         let view = world.on(host, async move |app| {
@@ -48,7 +48,7 @@ pub(super) fn transactions_go_on_after_all_clocks_were_stepped_forward() {
     (1..=HOSTS).for_each(|host| world.sim.set_wall(host, STEP_MS, None));
     all_hosts_work(&mut world, &SPREAD);
 
-    // This one has not seen the step.
+    // After the restart, host 4 has no record of the step.
     world.sim.kill(4);
     world.sim.start(4);
     world.sim.run_for(3 * SECOND);
@@ -97,8 +97,8 @@ fn a_lone_clock_that_is_an_hour_ahead_goes_by_log_time_and_moves_nobodys() {
     assert!((1..=HOSTS).all(|host| ahead_ms(&world, host).abs() < 1000));
 }
 
-/// Two hosts of the partition of key 0 are a year ahead for a while, and it takes their time. The partition of key 4 has only one
-/// of the two. Returns a host that never was ahead.
+/// Sets 2 hosts of the partition of key 0 a year ahead until that partition adopts their time. Only 1 of the 2 hosts has a replica of
+/// the partition of key 4. Returns a host that was never ahead.
 fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
     let hosts = |of| map.placement(map.group_of(&key(of)).unwrap()).unwrap().hosts().to_vec();
@@ -122,7 +122,7 @@ pub(super) fn a_partition_whose_majority_has_jumped_stops_no_host() {
     world.read(host, [0]).unwrap();
     append(&mut world, host, 1, &[4]).unwrap();
 
-    // What shows the later of two commits of one table shows the earlier.
+    // A snapshot that includes the later of 2 commits of one table must include the earlier commit.
     append(&mut world, host, 2, &[0]).unwrap();
     let between = world.sim.app(host).unwrap().table.now();
     append(&mut world, host, 3, &[4]).unwrap();

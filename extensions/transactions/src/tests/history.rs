@@ -1,8 +1,8 @@
-//! [`History`]: what clients asked and were told, and the laws that it must keep.
+//! [`History`]: the clients' requests and responses, and the checkers of its properties.
 //!
-//! Every key holds a list, to which a transaction appends its number. So the last read tells in which order each key was written, and
-//! every other read where in that order it stands. The checkers know nothing else of the table. Some keys are deleted now and
-//! then, and their lists continue from another key: see `clients`.
+//! Every key holds a list, to which a transaction appends its number. The final read therefore gives the write order of each key, and
+//! every other read has a position in that order. The checkers use nothing else of the table. Some keys are occasionally deleted, and
+//! their lists continue from another key: see `clients`.
 
 use std::collections::BTreeMap;
 
@@ -13,34 +13,34 @@ pub(super) type Lists = BTreeMap<Key, Vec<u32>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Law {
-    /// A transaction takes effect at most once, and all who ask get the same answer.
+    /// A transaction takes effect at most once, and all calls under its name return the same result.
     Once,
-    /// Who is told "committed" finds it so in every partition, who is told "did not happen" in none; the rest is all or nothing.
+    /// An acknowledged commit is in every partition, and a rejected transaction in none. Any other transaction is in all or none.
     Atomic,
-    /// There is an order, one after the other, in which everybody would have read the same.
+    /// A serial order exists in which every operation reads the same values.
     Serializable,
-    /// A read of the present sees every commit that was answered before it began.
+    /// A current read includes every commit that was acknowledged before the read began.
     Fresh,
-    /// A later moment shows no less, the same moment the same, and a host's clock is not before its commits.
+    /// Snapshots grow with their timestamps, equal timestamps give equal snapshots, and a host's clock is not behind its commits.
     Moments,
-    /// In that order, what has ended comes before what began afterwards.
+    /// In the serial order, an operation precedes all operations that began after it ended.
     RealTime,
-    /// After the faults, transactions commit again, and nothing is left behind.
+    /// After the faults end, transactions commit again, and no locks or garbage remain.
     Recovers,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Breach(pub(super) Law, pub(super) String);
 
-/// A transaction or a read. Its number is its place in the history.
+/// A transaction or a read. Its number is its index in the history.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Operation {
-    /// `None` for a read of the past.
+    /// Logical start time; `None` for a read at a given timestamp.
     pub(super) began: Option<u64>,
     pub(super) appends: Vec<Key>,
-    /// One for each time that it was answered as done.
+    /// The successful responses, one for each call.
     pub(super) answers: Vec<Answer>,
-    /// Somebody was told that it did not happen and never will.
+    /// True if a client got a response that the operation did not and will not take effect.
     pub(super) is_denied: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Operation {
 pub(super) struct Answer {
     pub(super) ended: u64,
     pub(super) read: Lists,
-    /// Of a view its moment, of a commit its host's clock afterwards; `None` for a transaction that only read.
+    /// The timestamp of a view, or the host's clock after a commit; `None` for a transaction that only read.
     pub(super) moment: Option<HybridTime>,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn require(holds: bool, law: Law, what: impl FnOnce() -> String) -> R
 }
 
 impl History {
-    /// `last` is all keys, read when nothing was under way any more.
+    /// Checks the history. `last` holds all keys, read after all operations ended.
     pub(super) fn check(&self, last: &Lists, in_real_time: bool) -> Result<(), Breach> {
         self.check_outcomes(last)?;
         let mut after = self.dependencies(last)?;
@@ -97,7 +97,7 @@ impl History {
         Ok(())
     }
 
-    /// For each operation those that must come after it: who overwrote or read what it wrote, and who overwrote what it read.
+    /// Returns the dependency graph: for each operation, the operations that read or overwrote its writes, or overwrote its reads.
     fn dependencies(&self, last: &Lists) -> Result<Vec<Vec<usize>>, Breach> {
         let mut after = vec![Vec::new(); self.0.len()];
         let mut order = |first: u32, second: u32| {
@@ -137,7 +137,8 @@ impl History {
         })
     }
 
-    /// Adds a node for each answer, in a chain. An operation comes before its own answer, and after the last one before it began.
+    /// Adds real-time edges through a chain of nodes, one for each response. An operation precedes its own response, and follows the last
+    /// response before its start.
     fn add_real_time(&self, after: &mut Vec<Vec<usize>>) {
         let timed = self.answered().filter(|(_, operation, _)| operation.began.is_some());
         let mut ends: Vec<(u64, u32)> = timed.map(|(number, _, answer)| (answer.ended, number)).collect();
@@ -157,7 +158,7 @@ impl History {
     }
 }
 
-/// Whether there is no circle: takes away, again and again, what nothing comes before.
+/// Checks by topological sort that the graph has no cycle.
 fn require_order(after: &[Vec<usize>], law: Law) -> Result<(), Breach> {
     let mut before = vec![0_usize; after.len()];
     after.iter().flatten().for_each(|later| before[*later] += 1);
@@ -172,7 +173,7 @@ fn require_order(after: &[Vec<usize>], law: Law) -> Result<(), Breach> {
     require(stuck.is_empty(), law, || format!("there is a circle at or before the operations {stuck:?}"))
 }
 
-/// An operation that ran between two stamps, read these lists of the keys 0 and 1, and appended.
+/// Returns an operation that ran from `began` to `ended`, read the given lists of keys 0 and 1, and appended to `appends`.
 fn done(began: u64, ended: u64, read: [Option<&[u32]>; 2], appends: &[Key]) -> Operation {
     let read = (0..).zip(read).filter_map(|(key, list)| Some((key, list?.to_vec()))).collect();
     let moment = (!appends.is_empty()).then_some(HybridTime::MAX);

@@ -1,4 +1,4 @@
-//! Transactions beside a map or a replica that has stopped following.
+//! Transactions while the partition map or a replica lags.
 
 use consensus_api::GroupId;
 use testkit::hosts::{Hindrance, Simulation};
@@ -12,7 +12,7 @@ use super::world::{App, Ground};
 pub(super) fn transactions_over_both_halves_go_on_while_the_map_cannot_record_a_split() {
     let mut world = world(Ground::Raft);
     let map_of = |sim: &Simulation<App>, host: u64| sim.app(host).unwrap().partitions.unwrap().map();
-    // The split is begun, and then its new group is founded.
+    // One epoch records the split, and the next records the bootstrap of its new group.
     let founded = map_of(&world.sim, 1).epoch() + 2;
     world.sim.spawn(1, async |app, _| app.partitions?.split(&key(2)[..]).await.ok());
     assert!(world.sim.run_until(10 * SECOND, |sim| (1..=4).all(|host| map_of(sim, host).epoch() >= founded)));
@@ -39,7 +39,7 @@ pub(super) fn a_lock_that_only_a_lagging_replica_still_has_stops_no_transaction(
     append(&mut world, 1, 1, &[0, 4]).unwrap();
     world.sim.run_for(SECOND / 4);
     world.sim.sever(leader, follower);
-    // The sweepers finish the commit, and its home forgets it.
+    // The sweepers finish the commit, and its record in the primary expires.
     world.sim.run_for(15 * SECOND);
     assert_eq!(append(&mut world, follower.0, 2, &[4]), Ok(all(&[4], &[1])));
 }

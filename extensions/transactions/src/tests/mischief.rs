@@ -1,4 +1,4 @@
-//! [`Mischief`]: a route on which commands come twice and late, answers are lost, and the process dies between any two of them.
+//! [`FaultyRoute`]: a route that duplicates and delays commands, drops responses, and crashes the process between any 2 commands.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -15,10 +15,10 @@ use crate::protocol::{Answer, Chore, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route};
 use crate::small_bytes::SmallBytes;
 
-/// What happens to a command.
+/// A fault that is injected into one command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Prank {
-    /// It is kept back, and its sender never learns what became of it.
+    /// The command is held back, and its sender gets an unknown outcome.
     Delay,
     Repeat,
     LoseAnswer,
@@ -31,7 +31,7 @@ impl Prank {
         [Self::Delay, Self::Repeat, Self::LoseAnswer, Self::DieBefore, Self::DieAfter];
 }
 
-/// What a command does for a transaction over several partitions.
+/// The two-phase commit phase to which a command belongs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
     Prepare,
@@ -53,22 +53,22 @@ impl Phase {
 
 type Script = Box<dyn FnMut(&Command) -> Option<Prank> + Send>;
 
-/// What the routes of all processes share.
+/// Fault settings and statistics, shared by the routes of all processes.
 #[derive(Default)]
 pub(super) struct Pranks {
-    /// Commands that are still under way, also from processes that have died.
+    /// Delayed commands that are still in flight, including those of crashed processes.
     pub(super) late: Vec<Command>,
-    /// One command in so many meets with a prank.
+    /// On average, 1 in this many commands gets a fault.
     pub(super) one_in: u64,
-    /// One such prank in so many is a death.
+    /// On average, 1 in this many faults is a crash.
     pub(super) deaths_one_in: u64,
-    /// Decides instead of chance.
+    /// If set, chooses the faults instead of the random generator.
     pub(super) script: Option<Script>,
-    /// How many commands tables have sent.
+    /// Number of commands that the tables have sent.
     pub(super) sent: usize,
-    /// The home of the last transaction that has sent a `Prepare`, or its decision after that.
+    /// The primary key of the last multi-partition transaction that sent a `Prepare` or a `Commit`.
     pub(super) last_home: Option<SmallBytes>,
-    /// What chance has done, and to which commands.
+    /// The random faults injected so far, by phase.
     pub(super) played: BTreeSet<(Phase, Prank)>,
 }
 
@@ -108,7 +108,7 @@ impl Mischief {
         pending::<()>().await;
     }
 
-    /// Hands in the commands that are late, unless a script keeps them.
+    /// Delivers the delayed commands at random times, unless a script is set.
     pub(super) async fn deliver_late(self, gap_max: Duration) {
         loop {
             let (gap, place) = {
@@ -146,7 +146,7 @@ impl Route for Mischief {
                 Prank::Delay => keep(command),
                 Prank::Repeat => {
                     let reply = self.route.propose(command.clone()).await;
-                    // The partitions promise that what "did not happen" never does. A name from the future gets no record, and relies on that.
+                    // Partitions guarantee that a rejected command is never applied later. A name from the future gets no record, and relies on that.
                     if reply.as_ref().is_ok_and(|reply| !matches!(reply, Reply::ClockAhead(_))) {
                         keep(command);
                     }

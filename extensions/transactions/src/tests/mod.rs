@@ -1,4 +1,5 @@
-//! Tables in the simulator of hosts. The ignored tests try `QUORATE_SEEDS` seeds, from `QUORATE_SEED` on.
+//! Randomized tests of tables in the host simulator. The ignored tests run `QUORATE_SEEDS` seeds, starting at `QUORATE_SEED`. By default
+//! the 3 `many_seeds` tests take about a minute of processor time together.
 
 mod blind_writes;
 mod bugs;
@@ -63,7 +64,7 @@ fn all_laws_hold_on_the_model(seeds: Range<u64>) {
     }
 }
 
-/// Those that `QUORATE_SEED` and `QUORATE_SEEDS` ask for.
+/// Returns the seeds given by `QUORATE_SEED` and `QUORATE_SEEDS`; by default `0..count`.
 fn more_seeds(count: u64) -> Range<u64> {
     let set = |name| std::env::var(name).ok().map(|number| number.parse().expect("a number"));
     let first = set("QUORATE_SEED").unwrap_or(0);

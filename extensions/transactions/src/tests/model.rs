@@ -1,5 +1,5 @@
-//! [`Model`]: partitions without consensus. They do what real ones may: lag, split, stall, and leave routers with old maps. A run on them
-//! is quick, so that many seeds can be tried.
+//! [`Model`]: fake partitions without consensus. Like real partitions they lag, split, stall, and leave routers with stale maps. Runs on
+//! the model are fast, so tests can try many seeds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -17,21 +17,21 @@ use crate::protocol::{Answer, Command, Query, Reply};
 use crate::route::{Freshness, Route};
 use crate::small_bytes::SmallBytes;
 
-/// How many earlier states of a group its replicas may still have, and for how long.
+/// Maximum number of earlier states that a stale read may see. `LAG_TIME_MAX` limits their age.
 const LAG_MAX: usize = 6;
 const LAG_TIME_MAX: Duration = Duration::from_millis(60);
 
 #[derive(Default)]
 struct Group {
     tablet: Tablet,
-    /// Earlier states, with when each was replaced.
+    /// Earlier states, each with the time at which it was replaced.
     earlier: VecDeque<(Duration, Tablet)>,
     stalled_until: Duration,
-    /// Commands get no answer at all.
+    /// If true, commands never get a response.
     is_silent: bool,
-    /// How far its log time is ahead of the true time.
+    /// Lead of the group's log time over the true time.
     ahead_ms: u64,
-    /// Where routers take it for split already.
+    /// The key at which routers already treat the group as split.
     cut: Option<SmallBytes>,
 }
 
@@ -54,13 +54,13 @@ impl Model {
         }
     }
 
-    /// Routers learn of a split that does not come.
+    /// Announces a split to the routers without ever performing it.
     pub(super) fn begin_split(&self, at: &[u8]) {
         let start = self.start_of(at);
         self.0.lock().unwrap().get_mut(&start).unwrap().cut = Some(SmallBytes::copy_from_slice(at));
     }
 
-    /// The group of the key has no leader until then.
+    /// Makes the group of `key` leaderless until `until`.
     pub(super) fn stall(&self, key: &[u8], until: Duration) {
         let start = self.start_of(key);
         self.0.lock().unwrap().get_mut(&start).unwrap().stalled_until = until;
@@ -93,7 +93,7 @@ impl Model {
 pub(super) struct ModelRoute {
     model: Model,
     process: Process,
-    /// Brought up to date only when it proves wrong.
+    /// The first keys of the groups. Refreshed only after a routing error.
     map: Mutex<Vec<SmallBytes>>,
     random: Mutex<Random>,
 }

@@ -1,4 +1,4 @@
-//! Scripted runs on real partitions: one fault at one step.
+//! Scripted tests that inject one fault at one step of the protocol.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use crate::{
     Transaction,
 };
 
-/// A key of each partition. The first is the home.
+/// A key of each partition. The first key is the primary.
 pub(super) const SPREAD: [u8; 3] = [0, 4, 8];
 pub(super) const YEAR_MS: i64 = 365 * 86_400_000;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub(super) fn all(keys: &[u8], list: &[u32]) -> Lists {
     keys.iter().map(|key| (*key, list.to_vec())).collect()
 }
 
-/// The first command of this kind meets with the prank.
+/// Injects `fault` into the first command that matches `is_it`.
 pub(super) fn once(world: &World, prank: Prank, is_it: fn(&Command) -> bool) {
     let mut prank = Some(prank);
     world.pranks().script = Some(Box::new(move |command| prank.take_if(|_| is_it(command))));
@@ -85,7 +85,7 @@ fn a_death_at_any_step_blocks_nobody(ground: Ground) {
     let steps: [fn(&Command) -> bool; 4] = [is_prepare, is_commit, is_finish, is_settle];
     let deaths = steps.into_iter().flat_map(|step| [(step, Prank::DieBefore), (step, Prank::DieAfter)]);
     for (number, (step, death)) in (0..).zip(deaths) {
-        // Each host dies twice, so the leader of the home is among them.
+        // Each host crashes twice, so the primary's leader crashes too.
         let (victim, other) = (u64::from(number) % HOSTS + 1, u64::from(number + 1) % HOSTS + 1);
         let name = world.on(other, |app| async move { app.table.name(key(0)) });
         let (plan, sent) = (Plan::appending(number, &SPREAD), Some(name.clone()));
@@ -112,7 +112,7 @@ fn a_coordinator_that_dies_at_any_step_blocks_nobody_and_its_client_asks_again()
     a_death_at_any_step_blocks_nobody(Ground::MultiPaxos);
 }
 
-/// tikv#921.
+/// Reproduces tikv#921.
 #[test]
 pub(super) fn a_prepare_and_a_commit_that_come_after_the_abort_do_nothing() {
     let mut world = world(Ground::Raft);
@@ -128,7 +128,7 @@ pub(super) fn a_prepare_and_a_commit_that_come_after_the_abort_do_nothing() {
     assert_eq!(world.read(3, SPREAD), Ok(all(&SPREAD, &[0, 1])));
 }
 
-/// tidb#33641, tikv#8589. One partition is never told, for longer than outcomes are remembered.
+/// Reproduces tidb#33641 and tikv#8589: one secondary gets no `Finish` for longer than `outcome_retention`.
 #[test]
 pub(super) fn who_is_told_committed_finds_it_in_every_partition() {
     let mut world = world(Ground::MultiPaxos);
@@ -147,7 +147,7 @@ pub(super) fn who_is_told_committed_finds_it_in_every_partition() {
     }
 }
 
-/// cockroachdb/docs#18334.
+/// Reproduces cockroachdb/docs#18334.
 #[test]
 pub(super) fn a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time() {
     let mut world = world(Ground::Raft);
@@ -169,7 +169,7 @@ pub(super) fn a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_mov
         append(&mut world, host, host as u32, &SPREAD).unwrap();
         let soon = HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64));
         assert!((1..=HOSTS).all(|host| world.sim.app(host).unwrap().table.now() < soon));
-        // Members ask each other for their clocks every few seconds. Until they have, two wrong ones would be a majority.
+        // Members poll each other's clocks every few seconds. Before the next poll, 2 wrong readings would form a majority.
         world.sim.run_for(20 * SECOND);
     }
     assert_eq!(world.read(1, SPREAD), Ok(all(&SPREAD, &[1, 1, 2, 2, 3, 3, 4, 4])));
@@ -181,7 +181,7 @@ fn a_clock_that_is_a_year_behind_learns_the_time() {
     append(&mut world, 2, 1, &SPREAD).unwrap();
     world.sim.run_for(8 * SECOND);
     world.sim.set_wall(1, -YEAR_MS, None);
-    // It reads nothing, so it hears the time only when its name is refused as too old.
+    // The transaction reads nothing, so the host learns the time only when its name is rejected as expired.
     let written = world.on(1, |app| async move { app.table.transact(async |t| t.delete(key(0))).await });
     assert_eq!(written, Ok(()));
     assert!(world.sim.app(1).unwrap().table.now().wall() > WALL_START);
@@ -260,7 +260,7 @@ fn clocks_that_leave_their_bound_cost_the_order_in_real_time_and_nothing_else() 
     world.sim.set_wall(2, -200, Some(BOUND));
     world.start_clients(8);
     world.sim.run_for(2 * SECOND);
-    // The laws are checked in their order, so those before these hold.
+    // The properties are checked in order, so all properties before these 2 hold.
     let verdict = world.verdict();
     assert!(matches!(verdict, Err(Breach(Law::Fresh | Law::RealTime, _))), "{verdict:?}");
 }
@@ -326,7 +326,7 @@ fn a_transaction_over_a_limit_writes_nothing_even_if_its_closure_goes_on() {
     assert_eq!(world.read(1, 0..KEYS).unwrap().into_values().flatten().count(), 0);
 }
 
-/// A result without a byte form.
+/// A result that fails to encode if it holds `true`.
 #[derive(PartialEq, Debug, serde::Deserialize)]
 struct Shapeless(bool);
 
@@ -336,7 +336,7 @@ impl serde::Serialize for Shapeless {
     }
 }
 
-/// The commit of an earlier call under the name arrives during the call that fails, or after it.
+/// The commit of an earlier call under the same name arrives during the failing call, or after it.
 #[test]
 pub(super) fn a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name() {
     type Outcome = (Shapeless, Vec<u8>);

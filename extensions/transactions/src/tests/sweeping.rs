@@ -1,4 +1,4 @@
-//! The sweeper, with locks that nobody meets.
+//! Tests of the sweeper, with locks that no request encounters.
 
 use futures::future::join_all;
 
@@ -10,7 +10,7 @@ use crate::protocol::{Access, Answer, Command, LEFTOVERS_MAX, Query, Reply, Step
 use crate::route::Freshness;
 use crate::small_bytes::SmallBytes;
 
-/// Leaves so many locks in the partition of key 0, as a coordinator that died. Returns the newest holder.
+/// Leaves `count` locks in the partition of key 0, as a crashed coordinator would. Returns the newest holder.
 fn abandon(world: &mut World, home: u8, count: usize) -> Attempt {
     world.on(1, async move |app| {
         let attempts: Vec<_> =
@@ -41,7 +41,7 @@ pub(super) fn a_dead_home_delays_only_its_own_locks() {
     let (mut world, lock_timeout) = (world(Ground::Model), Scenario::new(Ground::Model, 0).beat());
     world.model.set_silent(&key(4), true);
     let newest = abandon(&mut world, 4, LEFTOVERS_MAX + 2);
-    // At different points of the wait for the dead home.
+    // Repeats at different points of the sweeper's wait for the unavailable primary.
     for _ in 0..3 {
         world.sim.run_for(lock_timeout * 2);
         abandon(&mut world, 8, 2);

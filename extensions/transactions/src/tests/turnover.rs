@@ -1,5 +1,5 @@
-//! The power fails at each operation by which the shared log begins a segment, copies the entries of an idle partition forward, and frees
-//! the oldest segment. One seed is one run, so each failure strikes a repetition of the same moment.
+//! Power loss at each disk operation of a segment rotation: the shared log starts a segment, copies the entries of an idle partition
+//! forward, and frees the oldest segment. Runs are deterministic, so each power loss hits a replay of the same rotation.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use super::stories::SECOND;
 use super::world::{Ground, Scenario, World};
 
 const STEP: Duration = Duration::from_millis(1);
-/// Beyond the keys of the clients, in a partition of its own.
+/// A key above the clients' keys, in a partition of its own.
 const IDLE_KEY: &str = "z";
-/// The hosts of that partition: the one whose power fails, the other one that has the key, and one that has missed it.
+/// The host of the idle partition that loses power. `PEER` also has the key, and `ABSENT` has missed the write.
 const HOST: u64 = 3;
 const PEER: u64 = 1;
 const ABSENT: u64 = 4;
 
-/// The log of the idle partition is that one write: a longer one would be replaced by a snapshot, and not copied.
+/// Returns a world whose idle partition has a single write. A longer log would be replaced by a snapshot instead of being copied.
 fn busy_world() -> World {
     let mut world = World::new(Scenario::new(Ground::Raft, 0));
     world.on(HOST, async |app| app.partitions.unwrap().split(IDLE_KEY).await).unwrap();
@@ -28,7 +28,8 @@ fn busy_world() -> World {
     world
 }
 
-/// After how many steps the turnover comes, and its operations. The log reads a segment to copy from it, right after it has begun a new one.
+/// Returns the number of steps before the rotation, and its number of disk operations. A rotation is recognized by the read of the old
+/// segment, right after the log has started a new segment.
 fn find_turnover() -> Option<(usize, u64)> {
     let mut world = busy_world();
     let ((disk, plan), (reader, reads)) = (world.disks[HOST as usize - 1].clone(), mpsc::channel());
@@ -51,16 +52,16 @@ fn find_turnover() -> Option<(usize, u64)> {
 fn all_laws_hold_wherever_the_power_fails_in_a_turnover() {
     let (steps, operations) = find_turnover().expect("copies free the oldest segment");
     println!("{operations} operations after {steps} steps");
-    // Also at the next write and its sync: what the turnover has left unsynced is lost only then.
+    // Include the next write and its sync: data that the rotation left unsynced is lost only then.
     for operation in 0..operations + 2 {
         let mut world = busy_world();
         (0..steps).for_each(|_| world.sim.run_for(STEP));
-        // Or the disk would draw the same losses in each repetition.
+        // Advance the disk's random generator, so that each replay loses different data.
         let folder = world.disks[HOST as usize - 1].0.folder("/logs");
         (0..operation).for_each(|_| _ = folder.random());
         world.sim.crash_amid_writes_for(HOST, operation, 100 * STEP);
         assert!(world.sim.run_until(SECOND, |sim| sim.app(HOST).is_none()));
-        // Only the disk that was struck has the key now.
+        // Only the disk that lost power has the key now.
         world.sim.crash(PEER);
         world.sim.start(ABSENT);
         world.sim.run_for(6 * SECOND);

@@ -1,4 +1,4 @@
-//! [`World`]: four simulated hosts with a table each, on real partitions or on the model.
+//! [`World`]: 4 simulated hosts with a table each, on real partitions or on the model.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -25,9 +25,9 @@ use crate::route::{Freshness, Route, Router};
 use crate::{Error, Table, TableConfig, Tablet};
 
 pub(super) const HOSTS: u64 = 4;
-/// Where the partitions are cut at first.
+/// The initial partition boundaries.
 pub(super) const CUTS: [Key; 2] = [4, 8];
-/// The error that clocks state, in runs with the clock-bound wait.
+/// The error bound that clocks report in runs with the clock-bound wait.
 pub(super) const BOUND: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,34 +41,34 @@ pub(super) enum Ground {
 pub(super) struct Scenario {
     pub(super) ground: Ground,
     pub(super) seed: u64,
-    /// Whether clocks have a bound, and tables wait by it.
+    /// If true, clocks have a bound, and tables use the clock-bound wait.
     pub(super) is_bounded: bool,
-    /// Fixed partitions instead of ranges.
+    /// If true, keys are partitioned by hash instead of by range.
     pub(super) is_hashed: bool,
-    /// Whether clocks leave the bound that they state. Nothing is promised about real time then.
+    /// If true, clocks exceed the bound that they report. Real-time order is not guaranteed then.
     pub(super) clocks_lie: bool,
 }
 
-/// What has happened in a run.
+/// Statistics of a run.
 #[derive(Default, Debug)]
 pub(super) struct Report {
-    /// Transactions that were answered as committed.
+    /// Number of acknowledged commits.
     pub(super) commits: usize,
     pub(super) troubles: Troubles,
     pub(super) pranks: BTreeSet<(Phase, Prank)>,
-    /// Leaders of a home that died amid a transaction.
+    /// Number of times that a primary's leader was killed during a transaction.
     pub(super) homes_killed: usize,
-    /// Clocks that were set beyond their bound.
+    /// Number of times that a clock was set beyond its bound.
     pub(super) lies: usize,
 }
 
-/// Keeps a host, whatever its engine, and counts the groups that rest there.
+/// A closure that owns a host of any engine, and returns its number of quiescent groups.
 type Resting = Arc<dyn Fn() -> usize + Send + Sync>;
 
 #[derive(Clone)]
 pub(super) struct App {
     pub(super) table: Table,
-    /// Without mischief.
+    /// The route without injected faults.
     pub(super) route: Arc<dyn Route>,
     pub(super) partitions: Option<Partitions<Tablet>>,
     resting: Resting,
@@ -97,7 +97,7 @@ pub(super) struct World {
     notes: Arc<Mutex<Notes>>,
     pranks: Arc<Mutex<Pranks>>,
     pub(super) fates: Fates,
-    /// By host, from 1 on.
+    /// The disk of each host. Host 1 is at index 0.
     pub(super) disks: Vec<(SimulatedDisk, FaultPlan)>,
     random: Random,
 }
@@ -134,7 +134,7 @@ impl Scenario {
         Self { ground, seed, is_bounded: false, is_hashed: false, clocks_lie: false }
     }
 
-    /// What all durations are multiples of. The model has no elections to wait for.
+    /// Returns the unit of all durations in a run. It is shorter on the model, which has no elections.
     pub(super) fn beat(self) -> Duration {
         Duration::from_millis(if self.ground == Ground::Model { 50 } else { 500 })
     }
@@ -150,7 +150,7 @@ impl Scenario {
 }
 
 impl World {
-    /// All partitions serve. There are no clients yet, and no pranks.
+    /// Returns a world in which all partitions serve, without clients or command faults.
     pub(super) fn new(scenario: Scenario) -> Self {
         let mut setup = Setup::new(scenario.seed, HOSTS);
         setup.wall_bound = scenario.is_bounded.then_some(BOUND);
@@ -201,7 +201,7 @@ impl World {
         self.pranks.lock().unwrap()
     }
 
-    /// Runs something on a host that does not die of it.
+    /// Runs `work` on a host, and fails the test if the host is down or crashes.
     pub(super) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(App) -> F + Send + 'static) -> T
     where
         T: Send + 'static,
@@ -218,7 +218,7 @@ impl World {
         self.on(host, |app| async move { Ok(lists(&app.table.read(names).await?, keys)) })
     }
 
-    /// What is left in the partition of a key; `None` if that does not answer.
+    /// Returns the unfinished work in the partition of a key, or `None` if the partition does not respond.
     pub(super) fn leftovers(&mut self, host: u64, of: Key) -> Option<Leftovers> {
         let query = Query::Leftovers(key(of).to_vec().into());
         match self.on(host, |app| async move { app.route.query(query, Freshness::Linearizable).await }) {
@@ -227,7 +227,7 @@ impl World {
         }
     }
 
-    /// Clients work on every host, also after a restart, and one command in so many meets with a prank.
+    /// Starts clients on every host, now and after each restart. On average, 1 in `faults_one_in` commands gets a fault.
     pub(super) fn start_clients(&mut self, pranks_one_in: u64) {
         self.notes.lock().unwrap().is_over = false;
         self.pranks().one_in = pranks_one_in;
@@ -240,7 +240,7 @@ impl World {
         }
     }
 
-    /// Lets so many beats pass, with faults, splits and moves.
+    /// Runs for `units` time units with faults, splits and moves.
     pub(super) fn storm(&mut self, beats: u32) -> Report {
         let (mut report, scenario) = (Report::default(), self.scenario);
         let beat = scenario.beat();
@@ -272,7 +272,7 @@ impl World {
     fn beat_on_the_model(&mut self) {
         let beat = self.scenario.beat();
         self.sim.run_for(beat * self.random.below(2000) as u32 / 1000);
-        // The seeds of the seeded bugs count on each of these draws.
+        // The seeds in `bugs.rs` depend on each of these draws.
         let (at, _) = (key(self.random.below(KEYS.into()) as Key), self.random.between(1, HOSTS));
         match self.random.below(12) {
             0..=1 => {
@@ -284,7 +284,7 @@ impl World {
         }
     }
 
-    /// Ends faults and clients, and checks all laws. Returns how many transactions were answered as committed.
+    /// Stops faults and clients, and checks all properties. Returns the number of acknowledged commits.
     pub(super) fn verdict(&mut self) -> Result<usize, Breach> {
         let beat = self.scenario.beat();
         self.pranks().one_in = 0;
@@ -317,7 +317,7 @@ impl World {
     }
 }
 
-/// A clock may have been ahead by all that is allowed: ten seconds, which are so many beats of the model, and some more.
+/// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are 200 units of the model.
 const PATIENCE_BEATS: u32 = 300;
 
 fn spawn_clients(
@@ -338,7 +338,7 @@ fn spawn_clients(
     }
 }
 
-/// Moves a replica of the key's partition to the one host that has none.
+/// Moves a replica of the key's partition to the only host that has none.
 async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) -> Option<()> {
     let map = partitions.map();
     let group = map.group_of(key)?;
@@ -347,7 +347,7 @@ async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) -> Option
     partitions.move_replica(group, members[usize::from(key[0]) % members.len()], to).await.ok()
 }
 
-/// Kills the leader of a transaction's home, just after a `Prepare` or the decision has left. Returns whether there was one.
+/// Kills the leader of a transaction's primary just after a `Prepare` or `Commit` was sent. Returns false if there was no such leader.
 fn kill_a_home(sim: &mut Simulation<App>, pranks: &Mutex<Pranks>, random: &mut Random) -> bool {
     pranks.lock().unwrap().last_home = None;
     sim.run_until(Duration::from_millis(500), |_| pranks.lock().unwrap().last_home.is_some());
@@ -362,7 +362,7 @@ fn kill_a_home(sim: &mut Simulation<App>, pranks: &Mutex<Pranks>, random: &mut R
     true
 }
 
-/// Now and then sets a clock beyond the bound that it goes on stating, by up to two seconds. Returns whether it did.
+/// With probability 1/3, sets a clock up to 2 seconds beyond the bound that it reports. Returns true if a clock was set.
 fn may_lie(sim: &mut Simulation<App>, random: &mut Random) -> bool {
     let lies = random.one_in(3);
     if lies {
@@ -377,7 +377,7 @@ fn may_lie(sim: &mut Simulation<App>, random: &mut Random) -> bool {
     lies
 }
 
-/// One whole run.
+/// Runs a scenario from start to end, and checks all properties.
 pub(super) fn simulate(scenario: Scenario) -> Result<Report, Breach> {
     let mut world = World::new(scenario);
     world.start_clients(8);

@@ -1,4 +1,4 @@
-//! [`BoundedClock`]: a clock that is told how wrong it may be.
+//! [`BoundedClock`]: a clock whose error bound is reported by a time service.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,11 +8,11 @@ use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
 use crate::time::millis;
 
-/// A [`Clock`] with a [bound](Clock::wall_bound), for machines whose time service states its greatest error, as chrony and PTP do. Give a
+/// A [`Clock`] with a [bound](Clock::wall_bound), for machines whose time service reports its maximum error, as chrony and PTP do. Pass a
 /// clone to the host, and [`report`](Self::report) each new measurement.
 ///
-/// Between two reports it counts by the monotonic clock, and the bound widens by the drift. It has none before the first report, once the
-/// error exceeds `error_max`, and while the wall clock is outside of it: then somebody has set that clock.
+/// Between 2 reports the interval advances by the monotonic clock, and widens by the drift. There is no bound before the first report,
+/// once the error exceeds `error_max`, and while the wall clock is outside the interval, which means that the wall clock was stepped.
 ///
 /// ```
 /// use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::time::millis;
 ///
 /// let clock = BoundedClock::new(SystemClock::new(), 200, Duration::from_secs(60));
 /// assert_eq!(clock.wall_bound(), None);
-/// clock.report(Duration::from_secs(1)); // what the time service says, now and every few seconds
+/// clock.report(Duration::from_secs(1)); // the time service's error estimate, now and every few seconds
 /// assert!(clock.wall_bound().is_some());
 /// ```
 #[derive(Clone)]
@@ -35,7 +35,7 @@ pub struct BoundedClock {
 
 #[derive(Clone, Copy, Debug)]
 struct Report {
-    /// The wall clock was read between these two, however long the thread was paused.
+    /// The wall clock was read between `before` and `after`, even if the thread was paused.
     before: Time,
     after: Time,
     wall: LogTime,
@@ -43,19 +43,19 @@ struct Report {
 }
 
 impl BoundedClock {
-    /// `drift_ppm_max`: how much faster or slower than true time the monotonic clock may run, in parts per million, the time service's own
-    /// corrections included.
+    /// Wraps `clock`. `drift_ppm_max` is the maximum drift of the monotonic clock from true time, in parts per million, including the time
+    /// service's own corrections.
     pub fn new(clock: impl Clock, drift_ppm_max: u32, error_max: Duration) -> Self {
         Self { clock: Arc::new(clock), drift_ppm_max, error_max, report: Arc::default() }
     }
 
-    /// States that the wall clock is within `error` of the true time, now.
+    /// Reports that the wall clock is now within `error` of the true time.
     pub fn report(&self, error: Duration) {
         let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
         *self.last_report() = Some(Report { before, after, wall, error });
     }
 
-    /// Takes back the last report, as when the time service says that it is not synchronised.
+    /// Discards the last report. Call it when the time service loses synchronization.
     pub fn retract(&self) {
         *self.last_report() = None;
     }
@@ -78,11 +78,11 @@ impl Clock for BoundedClock {
         let report = (*self.last_report())?;
         let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
         let (least, most) = (before.since(report.after), after.since(report.before));
-        // A slow clock has counted less than has passed, so its error is a greater part of what it shows.
+        // A slow clock has counted less than the elapsed time, so its error is a larger fraction of its reading.
         let rate = 1_000_000_u32.checked_sub(self.drift_ppm_max)?;
         let drift = most.checked_mul(self.drift_ppm_max)?.checked_div(rate)?;
         let error = report.error.checked_add(drift).filter(|error| *error <= self.error_max)?;
-        // Wall clocks and durations are whole milliseconds here: one more on each side covers what was cut off.
+        // Wall clocks and durations are whole milliseconds here. An extra millisecond on each side covers the truncation.
         let error = millis(error).saturating_add(1);
         let earliest = LogTime(report.wall.0.saturating_add(millis(least)).saturating_sub(error));
         let latest = LogTime(report.wall.0.saturating_add(millis(most)).saturating_add(error));

@@ -13,34 +13,34 @@ use crate::time::millis;
 const COUNTER_BITS: u32 = 16;
 const MILLIS_MAX: u64 = u64::MAX >> COUNTER_BITS;
 
-/// A moment: 48 bits of milliseconds since the Unix epoch, and 16 of a counter that orders what happened within one of them.
+/// A hybrid logical timestamp: 48 bits of milliseconds since the Unix epoch, and a 16-bit counter that orders events within a millisecond.
 ///
-/// Moments sort as these pairs do. A counter that overflows carries into the milliseconds.
+/// Timestamps sort by milliseconds, then by counter. A counter that overflows carries into the milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct HybridTime(u64);
 
 impl HybridTime {
-    /// Before everything.
+    /// The lowest timestamp.
     pub const ZERO: Self = Self(0);
-    /// After everything.
+    /// The highest timestamp.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The first moment of that millisecond. Times beyond the year 10,000 all count as the last one.
+    /// Returns the first timestamp of the millisecond `wall`. Times beyond 48 bits (after the year 10,000) saturate.
     pub fn at(wall: LogTime) -> Self {
         Self(wall.0.min(MILLIS_MAX) << COUNTER_BITS)
     }
 
-    /// Its millisecond.
+    /// Returns the physical part, in milliseconds since the Unix epoch.
     pub const fn wall(self) -> LogTime {
         LogTime(self.0 >> COUNTER_BITS)
     }
 
-    /// Its place within that millisecond.
+    /// Returns the logical counter.
     pub const fn counter(self) -> u16 {
         self.0 as u16
     }
 
-    /// The moment after this one.
+    /// Returns the next higher timestamp.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -59,27 +59,27 @@ impl fmt::Debug for HybridTime {
     }
 }
 
-/// A time was refused: it is too far in the future.
+/// The error for a timestamp that is too far in the future.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[error("the time {time} is {} ms in the future", by.as_millis())]
 pub struct ClockAhead {
-    /// The time.
+    /// The rejected timestamp.
     pub time: HybridTime,
-    /// How far it is ahead of the clock that refused it.
+    /// The lead of `time` over the clock that rejected it.
     pub by: Duration,
 }
 
 impl ClockAhead {
-    /// What the clock showed that refused it.
+    /// Returns the reading of the clock that rejected the timestamp.
     pub(crate) fn clock(self) -> LogTime {
         LogTime(self.time.wall().0.saturating_sub(millis(self.by)))
     }
 }
 
-/// A clock by which an effect is always later than its cause, and which stays near the wall clock.
+/// A hybrid logical clock: an effect always has a later timestamp than its cause, and timestamps stay close to the wall clock.
 ///
-/// It reads no clock itself, so a state machine can hold one: callers say what the wall clock shows. If they never do, its counter alone
-/// remains, which is a Lamport clock.
+/// Callers pass in the wall clock, so a state machine can hold a `HybridClock`. If they always pass zero, only the counter advances,
+/// which makes it a Lamport clock.
 ///
 /// ```
 /// use std::time::Duration;
@@ -98,27 +98,27 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// The latest time that it gave out or took in.
+    /// Returns the highest timestamp that the clock has issued or observed.
     pub const fn last(self) -> HybridTime {
         self.last
     }
 
-    /// What it shows. Unlike [`tick`](Self::tick) this remembers nothing, so a wall clock that was wrong leaves no trace.
+    /// Returns the current timestamp. Unlike [`tick`](Self::tick), does not change the clock, so a wrong `wall` has no lasting effect.
     pub fn peek(self, wall: LogTime) -> HybridTime {
         self.last.max(HybridTime::at(wall))
     }
 
-    /// The time of a new event: later than all before, also if the wall clock stands still or goes back.
+    /// Issues the timestamp of a new event. It is higher than all earlier timestamps, even if the wall clock stalls or goes back.
     pub fn tick(&mut self, wall: LogTime) -> HybridTime {
         self.last = self.last.next().max(HybridTime::at(wall));
         self.last
     }
 
-    /// Takes in a time from elsewhere: all ticks from now on are later.
+    /// Advances the clock to a received timestamp, so that all later ticks are higher.
     ///
     /// # Errors
-    /// [`ClockAhead`] if that would move the clock to more than `ahead_max` beyond `wall`. The clock stays as it was: it never goes back,
-    /// so one wrong time would keep it, and all who hear from it, in the future.
+    /// [`ClockAhead`] if the clock would move more than `ahead_max` beyond `wall`. The clock is then unchanged: it never goes back, so one
+    /// wrong timestamp would keep it, and every clock that observes it, in the future.
     pub fn observe(
         &mut self,
         time: HybridTime,
@@ -135,7 +135,7 @@ impl HybridClock {
         Ok(())
     }
 
-    /// Takes in a time that needs no check, because a trusted clock has [observed](Self::observe) it.
+    /// Advances the clock without a check, to a timestamp that a trusted clock has already [observed](Self::observe).
     pub fn advance(&mut self, time: HybridTime) {
         self.last = self.last.max(time);
     }

@@ -8,27 +8,27 @@ use consensus_api::{Clock, WallInterval};
 
 use crate::time::{HybridTime, sleep_until};
 
-/// How soon a wait looks at the clock again, at the latest: a bound may come back, or become narrower.
+/// Maximum interval between clock reads during a wait. A bound may return or become narrower meanwhile.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// The true time as an interval, from [`Clock::wall_bound`]. It never guesses: a clock without a bound shows nothing.
+/// A clock that returns the true time as an interval, from [`Clock::wall_bound`]. It returns nothing while there is no bound.
 #[derive(Clone)]
 pub struct IntervalClock(Arc<dyn Clock>);
 
 impl IntervalClock {
-    /// Reads that clock.
+    /// Wraps `clock`.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self(clock)
     }
 
-    /// The interval in which the true time lies. `None` without a bound, or with one that ends before it begins.
+    /// Returns the interval that contains the true time, or `None` if there is no bound or the bound ends before it begins.
     pub fn now(&self) -> Option<WallInterval> {
         self.0.wall_bound().filter(|bound| bound.earliest <= bound.latest)
     }
 
-    /// Waits until `moment` is certainly past. From then on, [`WallInterval::latest`] is beyond it on every clock with a true bound.
+    /// Waits until `moment` is certainly in the past. From then on, [`WallInterval::latest`] exceeds `moment` on every clock with a correct bound.
     ///
-    /// While there is no bound, it waits for one.
+    /// Keeps waiting while there is no bound.
     pub async fn wait_past(&self, moment: HybridTime) {
         loop {
             let left = match self.now() {

@@ -1,5 +1,5 @@
-//! Time that orders transactions: [`HybridClock`] follows cause and effect, [`IntervalClock`] follows real time where a bound on the wall
-//! clock is known, and [`BoundedClock`] takes such a bound from whoever has one.
+//! Clocks that order transactions. [`HybridClock`] gives causal order. [`IntervalClock`] gives real-time order if the wall clock has an
+//! error bound, and [`BoundedClock`] takes that bound from a time service.
 
 mod bounded;
 mod hybrid;
@@ -18,13 +18,13 @@ pub use self::bounded::BoundedClock;
 pub use self::hybrid::{ClockAhead, HybridClock, HybridTime};
 pub use self::interval::IntervalClock;
 
-/// Waits until the monotonic clock shows `deadline`.
+/// Waits until the monotonic clock reaches `deadline`.
 pub(crate) async fn sleep_until(clock: &dyn Clock, deadline: Time) {
     let mut timer = clock.timer();
     poll_fn(|cx| timer.poll_until(cx, deadline)).await;
 }
 
-/// What `work` returns, unless the deadline comes first.
+/// Returns the output of `work`, or `None` if the deadline passes first.
 pub(crate) async fn within<T>(clock: &dyn Clock, deadline: Time, work: impl Future<Output = T>) -> Option<T> {
     let (mut work, mut over) = (pin!(work), pin!(sleep_until(clock, deadline)));
     poll_fn(|cx| match work.as_mut().poll(cx) {
@@ -34,7 +34,7 @@ pub(crate) async fn within<T>(clock: &dyn Clock, deadline: Time, work: impl Futu
     .await
 }
 
-/// In whole milliseconds, rounded up.
+/// Converts a duration to whole milliseconds, rounded up.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

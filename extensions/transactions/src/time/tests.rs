@@ -1,4 +1,4 @@
-//! The clocks, on a clock that a test sets.
+//! Tests of the hybrid, bounded and interval clocks.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// The monotonic clock and the wall clock.
+/// A monotonic clock and a wall clock that the test sets.
 #[derive(Clone)]
 struct Dial(Arc<Mutex<(Time, LogTime)>>);
 
@@ -53,7 +53,7 @@ impl Timer for Dial {
     }
 }
 
-/// Five processes send each other their times, and receive them in any order. Returns each tick with the wall clock's true time.
+/// Lets 5 processes exchange timestamps in random order. Returns each tick with the true time.
 fn gossip(seed: u64, wall: impl Fn(u64, &mut Random) -> LogTime) -> Vec<(HybridTime, u64)> {
     let (mut random, mut clocks) = (Random::new(seed), [HybridClock::default(); 5]);
     let (mut under_way, mut ticks) = (Vec::new(), Vec::new());
@@ -85,7 +85,7 @@ fn an_effect_is_later_than_its_cause_and_near_the_wall_clocks() {
 fn without_a_wall_clock_it_is_a_lamport_clock() {
     let ticks = gossip(1, |_, _| LogTime::ZERO);
     assert!(ticks.iter().all(|(time, _)| time.wall() == LogTime::ZERO && time.counter() <= 500));
-    // The converse does not hold: of two events that know nothing of each other, the later may have the lower time.
+    // The converse does not hold: of 2 causally unrelated events, the later event may have the lower timestamp.
     assert!(ticks.windows(2).any(|pair| pair[1].0 < pair[0].0));
 }
 
