@@ -50,7 +50,6 @@ mod mutation;
 mod name;
 mod protocol;
 mod route;
-mod small_bytes;
 mod table;
 mod tablet;
 #[cfg(test)]

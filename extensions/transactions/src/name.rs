@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 /// The idempotency key of a transaction. At most one transaction commits under a name, however often and on whichever hosts it is run.
@@ -17,7 +17,7 @@ pub struct TransactionName {
     pub(crate) born: HybridTime,
     pub(crate) nonce: u64,
     /// The primary key: its partition decides the outcome. A key rather than a group, because partitions split.
-    pub(crate) home: SmallBytes,
+    pub(crate) home: Bytes,
 }
 
 impl fmt::Display for TransactionName {

@@ -1,10 +1,10 @@
 //! The messages between coordinators and tablets. Commands are stored in logs: add variants at the end, and change nothing else.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::name::{Attempt, TransactionName};
-use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridTime};
 
 /// Maximum total bytes of a transaction's keys, written values and result.
@@ -13,12 +13,12 @@ pub const TRANSACTION_BYTES_MAX: usize = 512 << 10;
 pub(crate) const LEFTOVERS_MAX: usize = 128;
 
 /// Keys of one transaction, encoded like a `Vec`. The common case of a single key needs no allocation for the list.
-pub(crate) type Keys = SmallVec<[SmallBytes; 1]>;
+pub(crate) type Keys = SmallVec<[Bytes; 1]>;
 
 /// A transaction's read and write of one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
-    pub(crate) key: SmallBytes,
+    pub(crate) key: Bytes,
     /// The [`Version::time`] that the transaction read; `None` for a blind write.
     pub(crate) read: Option<HybridTime>,
     pub(crate) write: Option<Write>,
@@ -26,14 +26,14 @@ pub(crate) struct Access {
 
 /// The new value of a key; `None` deletes it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Write(pub(crate) Option<SmallBytes>);
+pub(crate) struct Write(pub(crate) Option<Bytes>);
 
 /// A value with its commit timestamp.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Version {
     /// Zero if there is no value. A deleted key then equals a key that never existed, so collecting the tombstone changes nothing.
     pub(crate) time: HybridTime,
-    pub(crate) value: Option<SmallBytes>,
+    pub(crate) value: Option<Bytes>,
 }
 
 impl Version {
@@ -76,15 +76,15 @@ pub(crate) enum Step {
     /// To a secondary: validates the reads, locks the read and written keys, and returns a timestamp above `after`.
     Prepare { attempt: Attempt, after: HybridTime, accesses: Vec<Access> },
     /// To the primary, once the keys in `prepared` are locked: validates and writes the primary's keys, and records the decision.
-    Commit { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, prepared: Keys, answer: SmallBytes },
+    Commit { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, prepared: Keys, answer: Bytes },
     /// To the primary: aborts the attempt, unless it is decided.
     Abort(Attempt),
     /// To the primary: aborts all current and future attempts under the name, unless an attempt has committed.
     Withdraw(TransactionName),
     /// Forbids further prepares and commits at or before `moment` in the partition of `key`.
-    Close { key: SmallBytes, moment: HybridTime },
+    Close { key: Bytes, moment: HybridTime },
     /// Collects garbage in the partition of the key. Also carries resolutions that have no other command.
-    Collect(SmallBytes),
+    Collect(Bytes),
 }
 
 impl Chore {
@@ -96,7 +96,7 @@ impl Chore {
         }
     }
 
-    pub(crate) fn keys(&self) -> &[SmallBytes] {
+    pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Finish { keys, .. } => keys,
             Self::Settle(name) => std::slice::from_ref(&name.home),
@@ -117,7 +117,7 @@ impl Step {
         }
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &SmallBytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (first, accesses): (_, &[Access]) = match self {
             Self::Prepare { accesses, .. } => (None, accesses),
             Self::Commit { attempt, accesses, .. } => (Some(&attempt.name.home), accesses),
@@ -130,7 +130,7 @@ impl Step {
 
 impl Command {
     /// Returns all keys that the partition must own.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &SmallBytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.step.keys().chain(self.chores.iter().flat_map(Chore::keys))
     }
 }
@@ -153,7 +153,7 @@ pub enum Reply {
 /// A key, and an attempt that has locked it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct HeldKey {
-    pub(crate) key: SmallBytes,
+    pub(crate) key: Bytes,
     pub(crate) holder: Attempt,
 }
 
@@ -180,7 +180,7 @@ pub struct Commit {
     pub(crate) number: u64,
     pub(crate) time: HybridTime,
     /// The encoded result of the transaction's closure.
-    pub(crate) answer: SmallBytes,
+    pub(crate) answer: Bytes,
 }
 
 impl Verdict {
@@ -199,7 +199,7 @@ pub enum Query {
     /// Reads values, and the locks that may change them.
     Read {
         /// The keys.
-        keys: Vec<SmallBytes>,
+        keys: Vec<Bytes>,
         /// The read timestamp; `None` for the newest versions.
         moment: Option<HybridTime>,
     },
@@ -208,18 +208,18 @@ pub enum Query {
     /// Asks whether the lock still exists.
     Holds(HeldKey),
     /// Asks for the first page of unfinished work in the partition of the key.
-    Leftovers(SmallBytes),
+    Leftovers(Bytes),
     /// Asks for a further page of unfinished work.
     MoreLeftovers {
         /// A key of the partition.
-        key: SmallBytes,
+        key: Bytes,
         /// The last attempt of the previous page.
         after: Attempt,
     },
 }
 
 impl Query {
-    pub(crate) fn keys(&self) -> &[SmallBytes] {
+    pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Read { keys, .. } => keys,
             Self::Verdict(attempt) => std::slice::from_ref(&attempt.name.home),
@@ -255,7 +255,7 @@ pub enum Answer {
 /// The result of reading one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
-    pub(crate) key: SmallBytes,
+    pub(crate) key: Bytes,
     pub(crate) version: Version,
     /// A prepared write that may commit at or before the read timestamp.
     pub(crate) intent: Option<(Attempt, Write)>,

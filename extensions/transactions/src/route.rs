@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use bytes::Bytes;
 use consensus_api::GroupId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -10,7 +11,6 @@ use quorate_partitions::{Error, Partitions, Span};
 
 use crate::mutation::mutated;
 use crate::protocol::{Answer, Command, Query, Reply};
-use crate::small_bytes::SmallBytes;
 use crate::tablet::Tablet;
 
 /// The consistency level of a query. Stronger levels compare greater.
@@ -27,7 +27,7 @@ pub(crate) trait Route: Send + Sync + 'static {
     fn group_of(&self, key: &[u8]) -> Option<GroupId>;
 
     /// Returns a key of each partition that this host leads.
-    fn led(&self) -> Vec<SmallBytes>;
+    fn led(&self) -> Vec<Bytes>;
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
 
@@ -38,7 +38,7 @@ pub(crate) trait Route: Send + Sync + 'static {
 pub(crate) struct Router {
     partitions: Partitions<Tablet>,
     /// Cache of a key for each hash partition that this host has led. Finding a key takes about as many hashes as there are partitions.
-    slots: Mutex<BTreeMap<u32, SmallBytes>>,
+    slots: Mutex<BTreeMap<u32, Bytes>>,
 }
 
 impl Router {
@@ -46,9 +46,9 @@ impl Router {
         Self { partitions, slots: Mutex::default() }
     }
 
-    fn key_in(&self, span: &Span) -> SmallBytes {
+    fn key_in(&self, span: &Span) -> Bytes {
         match span {
-            Span::Range(range) => SmallBytes::copy_from_slice(range.start.as_ref()),
+            Span::Range(range) => Bytes::copy_from_slice(range.start.as_ref()),
             Span::Slot { index, .. } => {
                 let search = || (0..u32::MAX).map(u32::to_le_bytes).find(|key| span.contains(key));
                 let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +66,7 @@ impl Route for Router {
         self.partitions.map().partition_of(key).map(|partition| partition.group_after_split(key))
     }
 
-    fn led(&self) -> Vec<SmallBytes> {
+    fn led(&self) -> Vec<Bytes> {
         self.partitions.led().iter().map(|span| self.key_in(span)).collect()
     }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use consensus_api::{Clock, Payload, StartError, Time};
 use quorate_partitions::Partitions;
 use tokio::runtime::Handle;
@@ -16,7 +16,6 @@ use crate::mutation::mutated;
 use crate::name::TransactionName;
 use crate::protocol::Commit;
 use crate::route::{Freshness, Route, Router};
-use crate::small_bytes::SmallBytes;
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
 use crate::transaction::{Footprint, Transaction, check_key};
@@ -113,7 +112,7 @@ impl Table {
     /// Returns a new name for [`transact_as`](Self::transact_as). The partition of the key `primary` decides the outcome. Pass a key that
     /// the transaction uses; any other key may involve an additional partition.
     pub fn name(&self, home: impl AsRef<[u8]>) -> TransactionName {
-        self.coordinator.name(SmallBytes::copy_from_slice(home.as_ref()))
+        self.coordinator.name(Bytes::copy_from_slice(home.as_ref()))
     }
 
     /// Returns the result of the transaction that has committed under `name`. `None` is final: the call withdraws the name, so nothing can
@@ -234,7 +233,7 @@ impl Table {
         given: Option<&TransactionName>,
         footprint: Footprint,
         result: T,
-        answer: SmallBytes,
+        answer: Bytes,
         deadline: Time,
     ) -> Result<T, Error> {
         let name = given.cloned().unwrap_or_else(|| self.coordinator.name(footprint.first_key()));
@@ -259,7 +258,7 @@ impl Table {
     /// Checks that the reads of a run without writes match a current, consistent snapshot.
     async fn confirm(&self, footprint: &Footprint, deadline: Time) -> Result<(), Error> {
         let reads = || footprint.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
-        let mut keys: Vec<SmallBytes> = reads().map(|(key, _)| key.clone()).collect();
+        let mut keys: Vec<Bytes> = reads().map(|(key, _)| key.clone()).collect();
         if mutated("table/refusal-unconfirmed") {
             keys.clear();
         }
@@ -272,7 +271,7 @@ impl Table {
 }
 
 /// Encodes the result for the primary's commit record, and checks the size limit.
-fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<SmallBytes, Error> {
+fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<Bytes, Error> {
     let mut answer = BytesMut::new();
     result.encode(&mut answer).map_err(Error::of_result)?;
     footprint.admit(&answer)?;
@@ -280,11 +279,11 @@ fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<SmallBytes,
 }
 
 fn result_of<T: Payload>(commit: Commit) -> Result<T, Error> {
-    T::decode(commit.answer.into_shared()).map_err(Error::of_result)
+    T::decode(commit.answer).map_err(Error::of_result)
 }
 
-fn owned(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<SmallBytes>, Error> {
-    let own = |key: &[u8]| check_key(key).map(|()| SmallBytes::copy_from_slice(key));
+fn owned(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Bytes>, Error> {
+    let own = |key: &[u8]| check_key(key).map(|()| Bytes::copy_from_slice(key));
     keys.into_iter().map(|key| own(key.as_ref())).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consensus_api::{Payload, Time};
 use smallvec::SmallVec;
 
@@ -10,7 +11,6 @@ use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::protocol::{Access, TRANSACTION_BYTES_MAX, Write};
 use crate::route::Freshness;
-use crate::small_bytes::SmallBytes;
 use crate::view::decode;
 
 /// Maximum number of keys that one transaction reads or writes.
@@ -28,7 +28,7 @@ pub struct Transaction {
     /// The positions in `accesses`, sorted by key.
     index: SmallVec<[usize; 4]>,
     /// The values that were read, by position.
-    values: Vec<Option<SmallBytes>>,
+    values: Vec<Option<Bytes>>,
     bytes: usize,
     /// The first failed read or write. The run cannot commit then, even if the closure ignores the error.
     failure: Option<Error>,
@@ -60,7 +60,7 @@ impl Transaction {
     /// # Errors
     /// [`Error::Encoding`] if the value is not a `V`. After any other error this run of the closure cannot commit: return the error.
     pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
-        let key = SmallBytes::copy_from_slice(key.as_ref());
+        let key = Bytes::copy_from_slice(key.as_ref());
         let value = self.value_of(&key).await;
         decode(&key, self.noting(value)?)
     }
@@ -71,7 +71,7 @@ impl Transaction {
     /// [`Error::TooLarge`] or [`Error::Encoding`]; the transaction does not commit then.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Payload) -> Result<(), Error> {
         let value = value.into_bytes().map_err(|problem| Error::of_key(key.as_ref(), problem));
-        let written = value.and_then(|value| self.write(key.as_ref(), Some(value.into())));
+        let written = value.and_then(|value| self.write(key.as_ref(), Some(value)));
         self.noting(written)
     }
 
@@ -88,7 +88,7 @@ impl Transaction {
         result.inspect_err(|error| _ = self.failure.get_or_insert_with(|| error.clone()))
     }
 
-    async fn value_of(&mut self, key: &SmallBytes) -> Result<Option<SmallBytes>, Error> {
+    async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
         let position = self.touch(key)?;
         match &self.accesses[position] {
             Access { write: Some(Write(value)), .. } => return Ok(value.clone()),
@@ -102,8 +102,8 @@ impl Transaction {
         Ok(version.value)
     }
 
-    fn write(&mut self, key: &[u8], value: Option<SmallBytes>) -> Result<(), Error> {
-        let added = value.as_ref().map_or(0, |value| value.len());
+    fn write(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Error> {
+        let added = value.as_ref().map_or(0, Bytes::len);
         let position = self.touch(key)?;
         let replaced = self.accesses[position].write.replace(Write(value));
         self.bytes = self.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
@@ -124,7 +124,7 @@ impl Transaction {
         self.bytes += key.len();
         check_bytes(self.bytes)?;
         self.index.insert(rank, position);
-        self.accesses.push(Access { key: SmallBytes::copy_from_slice(key), read: None, write: None });
+        self.accesses.push(Access { key: Bytes::copy_from_slice(key), read: None, write: None });
         Ok(position)
     }
 
@@ -135,7 +135,7 @@ impl Transaction {
 }
 
 impl Footprint {
-    pub(crate) fn first_key(&self) -> SmallBytes {
+    pub(crate) fn first_key(&self) -> Bytes {
         self.accesses.first().map(|access| access.key.clone()).unwrap_or_default()
     }
 

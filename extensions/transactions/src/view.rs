@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use consensus_api::Payload;
 
 use crate::error::Error;
 use crate::protocol::Version;
-use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 /// A consistent snapshot of some keys. It includes all transactions up to its timestamp, and no later transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
     moment: HybridTime,
-    versions: BTreeMap<SmallBytes, Version>,
+    versions: BTreeMap<Bytes, Version>,
 }
 
 impl View {
-    pub(crate) const fn new(moment: HybridTime, versions: BTreeMap<SmallBytes, Version>) -> Self {
+    pub(crate) const fn new(moment: HybridTime, versions: BTreeMap<Bytes, Version>) -> Self {
         Self { moment, versions }
     }
 
@@ -48,9 +48,6 @@ impl View {
     }
 }
 
-pub(crate) fn decode<V: Payload>(key: &[u8], value: Option<SmallBytes>) -> Result<Option<V>, Error> {
-    value
-        .map(|value| V::decode(value.into_shared()))
-        .transpose()
-        .map_err(|problem| Error::of_key(key, problem))
+pub(crate) fn decode<V: Payload>(key: &[u8], value: Option<Bytes>) -> Result<Option<V>, Error> {
+    value.map(V::decode).transpose().map_err(|problem| Error::of_key(key, problem))
 }

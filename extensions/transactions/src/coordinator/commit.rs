@@ -3,6 +3,7 @@
 //! All partitions except the primary prepare in parallel. Then a single entry in the primary's log validates and writes the primary's
 //! keys, and records the decision. The primary therefore takes no locks, and a single-partition transaction is that entry alone.
 
+use bytes::Bytes;
 use consensus_api::Time;
 use futures::future::join_all;
 
@@ -12,7 +13,6 @@ use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Access, Commit, HeldKey, Keys, Reply, Step, Verdict};
 use crate::route::Freshness;
-use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 /// The reason why an attempt did not commit.
@@ -34,7 +34,7 @@ impl Coordinator {
         &self,
         name: TransactionName,
         mut accesses: Vec<Access>,
-        answer: SmallBytes,
+        answer: Bytes,
         deadline: Time,
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
@@ -73,11 +73,7 @@ impl Coordinator {
     }
 
     /// Removes and returns the accesses outside the primary partition.
-    fn take_others(
-        &self,
-        accesses: &mut Vec<Access>,
-        home: &SmallBytes,
-    ) -> Result<ByGroup<Vec<Access>>, Error> {
+    fn take_others(&self, accesses: &mut Vec<Access>, home: &Bytes) -> Result<ByGroup<Vec<Access>>, Error> {
         if accesses.iter().all(|access| access.key == *home) {
             return Ok(ByGroup::new());
         }

@@ -10,6 +10,7 @@ mod timing;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::Error as RouteError;
 use smallvec::SmallVec;
@@ -22,7 +23,6 @@ use crate::mutation::mutated;
 use crate::name::TransactionName;
 use crate::protocol::{Answer, Command, Query, Reply, Step, Verdict};
 use crate::route::{Freshness, Route};
-use crate::small_bytes::SmallBytes;
 use crate::time::{sleep_until, within};
 
 /// Upper bound of the first backoff. The bound doubles with each retry, up to [`BACKOFF_MAX`].
@@ -57,7 +57,7 @@ impl Coordinator {
         self.clock.now() + self.config.request_deadline
     }
 
-    pub(crate) fn name(&self, home: SmallBytes) -> TransactionName {
+    pub(crate) fn name(&self, home: Bytes) -> TransactionName {
         TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), home }
     }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::{GroupId, Time};
 use smallvec::{SmallVec, smallvec};
 use tokio::sync::Notify;
@@ -17,7 +18,6 @@ use crate::coordinator::{Coordinator, locked};
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Chore, HeldKey, Keys, Step};
-use crate::small_bytes::SmallBytes;
 use crate::time::{HybridTime, within};
 
 /// Time that the resolutions of a commit wait to be piggybacked. Readers are not delayed meanwhile: they get the outcome from the primary.
@@ -68,7 +68,7 @@ pub(super) struct Settlement {
 
 fn bytes_of(chore: &Chore) -> usize {
     let home = if let Chore::Finish { attempt, .. } = chore { attempt.name.home.len() } else { 0 };
-    CHORE_BYTES + home + chore.keys().iter().map(|key| key.len() + size_of::<SmallBytes>()).sum::<usize>()
+    CHORE_BYTES + home + chore.keys().iter().map(|key| key.len() + size_of::<Bytes>()).sum::<usize>()
 }
 
 impl Outbox {
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn chores_that_get_their_rides_wake_the_courier_once_for_each_linger() {
         let (outbox, group) = (Outbox::default(), GroupId(1));
-        let name = TransactionName { born: HybridTime::ZERO, nonce: 0, home: SmallBytes::new() };
+        let name = TransactionName { born: HybridTime::ZERO, nonce: 0, home: Bytes::new() };
         let rings_at = |now: Time| {
             outbox.push(group, Chore::Settle(name.clone()), None, now + LINGER);
             assert_eq!(outbox.take(group).chores.len(), 1);

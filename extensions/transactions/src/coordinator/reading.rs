@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use consensus_api::Time;
 use futures::future::try_join_all;
 
@@ -11,7 +12,6 @@ use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Answer, HeldKey, Query, Reply, Row, Step, Verdict, Version};
 use crate::route::Freshness;
-use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 use crate::view::View;
 
@@ -23,7 +23,7 @@ impl Coordinator {
     /// Returns the newest version of `key` on a replica. The version may be stale; the commit validates it.
     pub(crate) async fn newest(
         &self,
-        key: &SmallBytes,
+        key: &Bytes,
         mut freshness: Freshness,
         deadline: Time,
     ) -> Result<Version, Error> {
@@ -43,7 +43,7 @@ impl Coordinator {
 
     async fn newest_rows(
         &self,
-        keys: Vec<SmallBytes>,
+        keys: Vec<Bytes>,
         freshness: Freshness,
         deadline: Time,
     ) -> Result<(HybridTime, Vec<Row>), Error> {
@@ -54,17 +54,13 @@ impl Coordinator {
     }
 
     /// Splits `keys` into batches that each fit one query.
-    fn batches(&self, keys: &[SmallBytes]) -> Result<Vec<Vec<SmallBytes>>, Error> {
+    fn batches(&self, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Error> {
         let groups: ByGroup<Vec<_>> = self.by_group(keys.iter().cloned(), |key| key)?;
-        Ok(groups
-            .iter()
-            .flat_map(|(_, keys)| keys.chunks(QUERY_KEYS_MAX))
-            .map(<[SmallBytes]>::to_vec)
-            .collect())
+        Ok(groups.iter().flat_map(|(_, keys)| keys.chunks(QUERY_KEYS_MAX)).map(<[Bytes]>::to_vec).collect())
     }
 
     /// Reads `keys` at a timestamp that includes every commit to them that was acknowledged before this call.
-    pub(crate) async fn read(&self, keys: &[SmallBytes], deadline: Time) -> Result<View, Error> {
+    pub(crate) async fn read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
         let view = self.persist(deadline, || self.try_read(keys, deadline)).await?;
         if mutated("coordinator/reader-does-not-wait") {
             return Ok(view);
@@ -74,7 +70,7 @@ impl Coordinator {
         is_past.then_some(view).ok_or(Error::NoClockBound)
     }
 
-    async fn try_read(&self, keys: &[SmallBytes], deadline: Time) -> Result<View, Error> {
+    async fn try_read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
         let moment = if let Some(latest) = self.latest()? {
             latest
         } else {
@@ -126,18 +122,13 @@ impl Coordinator {
     pub(crate) async fn read_at(
         &self,
         moment: HybridTime,
-        keys: &[SmallBytes],
+        keys: &[Bytes],
         deadline: Time,
     ) -> Result<View, Error> {
         self.persist(deadline, || self.try_read_at(moment, keys, deadline)).await
     }
 
-    async fn try_read_at(
-        &self,
-        moment: HybridTime,
-        keys: &[SmallBytes],
-        deadline: Time,
-    ) -> Result<View, Error> {
+    async fn try_read_at(&self, moment: HybridTime, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
         let asked = self.batches(keys)?.into_iter().map(|keys| self.batch_at(moment, keys, deadline));
         Ok(View::new(moment, try_join_all(asked).await?.into_iter().flatten().collect()))
     }
@@ -146,9 +137,9 @@ impl Coordinator {
     async fn batch_at(
         &self,
         moment: HybridTime,
-        mut keys: Vec<SmallBytes>,
+        mut keys: Vec<Bytes>,
         deadline: Time,
-    ) -> Result<Vec<(SmallBytes, Version)>, Error> {
+    ) -> Result<Vec<(Bytes, Version)>, Error> {
         let mut versions = Vec::with_capacity(keys.len());
         let (mut freshness, mut is_closed) = (Freshness::Any, false);
         while let Some(first) = keys.first().cloned() {
@@ -184,7 +175,7 @@ impl Coordinator {
         Ok(versions)
     }
 
-    async fn close(&self, key: SmallBytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
+    async fn close(&self, key: Bytes, moment: HybridTime, deadline: Time) -> Result<(), Error> {
         self.wait_for(moment, deadline).await?;
         match self.send(Step::Close { key, moment }, deadline).await.map_err(Error::of_route)? {
             Reply::Done => Ok(()),
@@ -199,7 +190,7 @@ impl Coordinator {
         moment: HybridTime,
         row: Row,
         deadline: Time,
-    ) -> Result<(SmallBytes, Result<Version, Freshness>), Error> {
+    ) -> Result<(Bytes, Result<Version, Freshness>), Error> {
         let Row { key, version, intent } = row;
         let Some((holder, write)) = intent else { return Ok((key, Ok(version))) };
         let held = HeldKey { key, holder };

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consensus_api::{GroupId, Time};
 use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
@@ -17,7 +18,6 @@ use crate::mutation::mutated;
 use crate::name::Attempt;
 use crate::protocol::{Answer, HeldKey, Leftovers, Query, Step};
 use crate::route::Freshness;
-use crate::small_bytes::SmallBytes;
 use crate::time::{millis, sleep_until};
 
 /// Maximum number of concurrent abort requests to one primary.
@@ -27,7 +27,7 @@ const QUESTIONS_MAX: usize = 128;
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
     BreakLocks { home: GroupId },
-    Collect(SmallBytes),
+    Collect(Bytes),
     AskLogTime,
 }
 
@@ -99,7 +99,7 @@ impl Coordinator {
     }
 
     /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive before the deadline.
-    async fn leftovers(&self, key: &SmallBytes, deadline: Time) -> Leftovers {
+    async fn leftovers(&self, key: &Bytes, deadline: Time) -> Leftovers {
         let (mut all, mut query) = (Leftovers::default(), Query::Leftovers(key.clone()));
         while let Ok(Answer::Leftovers(mut page)) = self.query(query, Freshness::Any, deadline).await {
             let last = page.cut();

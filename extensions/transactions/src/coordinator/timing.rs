@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::{LogTime, Time};
 
 use crate::coordinator::{Coordinator, locked};
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Chore, Limits, Reply, Step};
-use crate::small_bytes::SmallBytes;
 use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, millis, sleep_until, within};
 
 /// Lag behind a majority's wall clocks, in milliseconds, from which log time jumps to them at once.
@@ -21,7 +21,7 @@ const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
 const COMPARED_WITHIN: Duration = Duration::from_secs(3);
 const COMPARISON_PAUSE: Duration = Duration::from_millis(250);
 /// Key of the partition that is asked for its log time. A host returns to its wall clock once that partition has caught up.
-const WITNESS: SmallBytes = SmallBytes::new();
+const WITNESS: Bytes = Bytes::new();
 
 pub(super) struct Timing {
     /// The highest timestamp that a partition has accepted. Excludes the local wall clock, so correcting that clock takes effect at once.

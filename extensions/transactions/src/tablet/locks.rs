@@ -2,13 +2,14 @@
 
 use std::ops::Bound;
 
+use bytes::Bytes;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::name::Attempt;
 use crate::protocol::{Access, HeldKey, Keys, Write};
-use crate::small_bytes::SmallBytes;
-use crate::tablet::tail_map::TailMap;
+use crate::tablet::ord_map;
 use crate::time::HybridTime;
 
 /// Maximum number of attempts that share the read lock of a key.
@@ -17,8 +18,10 @@ const READERS_MAX: usize = 256;
 /// The lock table. A key has either one write lock or several read locks. There is no wait queue, so there are no deadlocks.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Locks {
-    by_key: TailMap<SmallBytes, SmallVec<[Lock; 1]>>,
-    by_holder: TailMap<Attempt, Keys>,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    by_key: OrdMap<Bytes, SmallVec<[Lock; 1]>>,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    by_holder: OrdMap<Attempt, Keys>,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -30,11 +33,11 @@ struct Lock {
 }
 
 impl Locks {
-    fn of(&self, key: &SmallBytes) -> &[Lock] {
+    fn of(&self, key: &Bytes) -> &[Lock] {
         self.by_key.get(key).map_or(&[], SmallVec::as_slice)
     }
 
-    pub(super) fn holds(&self, key: &SmallBytes, holder: &Attempt) -> bool {
+    pub(super) fn holds(&self, key: &Bytes, holder: &Attempt) -> bool {
         self.of(key).iter().any(|lock| lock.holder == *holder)
     }
 
@@ -48,7 +51,7 @@ impl Locks {
     }
 
     /// Returns the prepared write of `key`, if it may commit at or before `moment`.
-    pub(super) fn intent(&self, key: &SmallBytes, moment: HybridTime) -> Option<(Attempt, Write)> {
+    pub(super) fn intent(&self, key: &Bytes, moment: HybridTime) -> Option<(Attempt, Write)> {
         let lock = self.of(key).first().filter(|lock| lock.time <= moment)?;
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
@@ -56,13 +59,13 @@ impl Locks {
     /// Locks a key that has no [conflicting lock](Self::conflicting_lock). Does nothing if `holder` already locks the key.
     pub(super) fn acquire(&mut self, holder: &Attempt, Access { key, write, .. }: Access, time: HybridTime) {
         if !self.holds(&key, holder) {
-            self.by_holder.update(holder.clone(), |keys| keys.push(key.clone()));
-            self.by_key.update(key, |locks| locks.push(Lock { holder: holder.clone(), time, write }));
+            self.by_holder.entry(holder.clone()).or_default().push(key.clone());
+            self.by_key.entry(key).or_default().push(Lock { holder: holder.clone(), time, write });
         }
     }
 
     /// Releases all locks of `holder`, and passes its prepared writes to `prepared`.
-    pub(super) fn release(&mut self, holder: &Attempt, mut prepared: impl FnMut(SmallBytes, Write)) {
+    pub(super) fn release(&mut self, holder: &Attempt, mut prepared: impl FnMut(Bytes, Write)) {
         for key in self.by_holder.remove(holder).unwrap_or_default() {
             let mut locks = self.by_key.remove(&key).unwrap_or_default();
             let own = locks.iter().position(|lock| lock.holder == *holder).map(|at| locks.remove(at));
@@ -81,21 +84,19 @@ impl Locks {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_holder.entries_from(start).filter_map(held)
+        self.by_holder.range((start, Bound::Unbounded)).filter_map(held)
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let upper = Self::of_keys(self.by_key.take_where(|key| **key >= *at));
+        let upper = Self::of_keys(ord_map::take_where(&mut self.by_key, |key| **key >= *at));
         *self = Self::of_keys(std::mem::take(&mut self.by_key));
         upper
     }
 
-    fn of_keys(by_key: TailMap<SmallBytes, SmallVec<[Lock; 1]>>) -> Self {
-        let mut by_holder: TailMap<Attempt, Keys> = TailMap::default();
-        for (key, locks) in by_key.entries() {
-            locks
-                .iter()
-                .for_each(|lock| by_holder.update(lock.holder.clone(), |keys| keys.push(key.clone())));
+    fn of_keys(by_key: OrdMap<Bytes, SmallVec<[Lock; 1]>>) -> Self {
+        let mut by_holder: OrdMap<Attempt, Keys> = OrdMap::default();
+        for (key, locks) in &by_key {
+            locks.iter().for_each(|lock| by_holder.entry(lock.holder.clone()).or_default().push(key.clone()));
         }
         Self { by_key, by_holder }
     }

@@ -1,8 +1,8 @@
 //! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock input is log time.
 
 mod locks;
+mod ord_map;
 mod outcomes;
-mod tail_map;
 #[cfg(test)]
 pub(crate) mod tests;
 mod version_map;
@@ -10,6 +10,7 @@ mod versions;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
 use quorate_partitions::Partition;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,6 @@ use crate::protocol::{
     Access, Answer, Chore, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Row, Step,
     TRANSACTION_BYTES_MAX, Verdict,
 };
-use crate::small_bytes::SmallBytes;
 use crate::time::{HybridClock, HybridTime};
 
 /// Number of old records that a command collects for each of its keys. A key adds fewer records than this.
@@ -168,7 +168,7 @@ impl Tablet {
         }
     }
 
-    fn read(&self, keys: Vec<SmallBytes>, moment: Option<HybridTime>) -> Answer {
+    fn read(&self, keys: Vec<Bytes>, moment: Option<HybridTime>) -> Answer {
         let closed = self.clock.last();
         let mut is_open = moment.is_some_and(|moment| moment > closed);
         is_open &= !mutated("tablet/open-moment-read");
@@ -179,7 +179,7 @@ impl Tablet {
         if moment < self.versions.horizon() {
             return Answer::Collected(self.versions.horizon());
         }
-        let row = |key: SmallBytes| {
+        let row = |key: Bytes| {
             let mut intent = self.locks.intent(&key, moment);
             if mutated("tablet/intent-hidden") {
                 intent = None;

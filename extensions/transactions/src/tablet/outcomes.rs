@@ -2,13 +2,14 @@
 
 use std::ops::Bound;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{Commit, Keys, Limits, Unsettled, Verdict};
 use crate::tablet::EXCESS_COLLECTED_MAX;
-use crate::tablet::tail_map::TailMap;
+use crate::tablet::ord_map;
 use crate::time::HybridTime;
 
 /// Approximate memory of a record without its key and result.
@@ -19,11 +20,14 @@ const RECORD_BYTES: u64 = 160;
 pub(super) struct Outcomes {
     /// Commits, with the keys that secondaries may still have locked. These records never expire: a partition that was down for a week
     /// must still be able to apply the commit.
-    unsettled: TailMap<TransactionName, (Commit, Keys)>,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    unsettled: OrdMap<TransactionName, (Commit, Keys)>,
     /// The other names whose primary is this tablet, each with the log time of its record and its commit (`None` if withdrawn).
-    settled: TailMap<TransactionName, (u64, Option<Commit>)>,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    settled: OrdMap<TransactionName, (u64, Option<Commit>)>,
     /// Attempts that were aborted or finished here, each with its log time. Their late commands have no effect.
-    ended: TailMap<Attempt, u64>,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    ended: OrdMap<Attempt, u64>,
     /// Approximate memory of `settled` and `ended`.
     bytes: u64,
     /// Names created before this timestamp have expired. The floor moves only past removed records, never to log time, so new names stay
@@ -77,7 +81,7 @@ impl Outcomes {
     }
 
     pub(super) fn end(&mut self, attempt: Attempt, now_ms: u64) {
-        if attempt.name.born >= self.floor && self.ended.get(&attempt).is_none() {
+        if attempt.name.born >= self.floor && !self.ended.contains_key(&attempt) {
             self.bytes += bytes_of(&attempt.name, None);
             self.ended.insert(attempt, now_ms);
         }
@@ -86,18 +90,19 @@ impl Outcomes {
     /// Returns the unsettled commits after `after`, oldest first.
     pub(super) fn unsettled(&self, after: Option<&Attempt>) -> impl Iterator<Item = Unsettled> {
         let start = after.map_or(Bound::Unbounded, |after| Bound::Included(after.name.clone()));
-        let commits = self.unsettled.entries_from(start).map(|(name, (commit, keys))| Unsettled {
-            attempt: Attempt { name: name.clone(), number: commit.number },
-            time: commit.time,
-            keys: keys.clone(),
-        });
+        let commits =
+            self.unsettled.range((start, Bound::Unbounded)).map(|(name, (commit, keys))| Unsettled {
+                attempt: Attempt { name: name.clone(), number: commit.number },
+                time: commit.time,
+                keys: keys.clone(),
+            });
         commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
     /// Returns the next record to expire: its name's creation timestamp, its log time, and whether it is in `settled`.
     fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
-        let settled = self.settled.first().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
-        let ended = self.ended.first().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
+        let settled = self.settled.get_min().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
+        let ended = self.ended.get_min().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
         settled.into_iter().chain(ended).min()
     }
 
@@ -118,9 +123,10 @@ impl Outcomes {
                 self.floor = self.floor.max(born.next());
             }
             let freed = if is_settled {
-                self.settled.pop_first().map(|(name, (_, commit))| bytes_of(&name, commit.as_ref()))
+                ord_map::pop_first(&mut self.settled)
+                    .map(|(name, (_, commit))| bytes_of(&name, commit.as_ref()))
             } else {
-                self.ended.pop_first().map(|(attempt, _)| bytes_of(&attempt.name, None))
+                ord_map::pop_first(&mut self.ended).map(|(attempt, _)| bytes_of(&attempt.name, None))
             };
             self.bytes = self.bytes.saturating_sub(freed.unwrap_or(0));
         }
@@ -128,10 +134,10 @@ impl Outcomes {
 
     /// Moves the decisions whose primary key is at or above `at`. Both halves keep `ended`, because either may receive a late command.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let unsettled = self.unsettled.take_where(|name| *name.home >= *at);
-        let settled = self.settled.take_where(|name| *name.home >= *at);
-        let moved: u64 = settled.entries().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
-        let shared: u64 = self.ended.entries().map(|(attempt, _)| bytes_of(&attempt.name, None)).sum();
+        let unsettled = ord_map::take_where(&mut self.unsettled, |name| *name.home >= *at);
+        let settled = ord_map::take_where(&mut self.settled, |name| *name.home >= *at);
+        let moved: u64 = settled.iter().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
+        let shared: u64 = self.ended.iter().map(|(attempt, _)| bytes_of(&attempt.name, None)).sum();
         self.bytes = self.bytes.saturating_sub(moved);
         Self { unsettled, settled, ended: self.ended.clone(), bytes: moved + shared, floor: self.floor }
     }

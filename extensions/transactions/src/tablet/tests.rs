@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use consensus_api::{ApplyContext, Index, LogTime, Payload, Queryable, Snapshot, StateMachine};
 use quorate_partitions::Partition;
 use testkit::Random;
@@ -12,7 +13,6 @@ use crate::protocol::{
     Access, Answer, Chore, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Row, Step,
     TRANSACTION_BYTES_MAX, Verdict, Write,
 };
-use crate::small_bytes::SmallBytes;
 use crate::time::HybridTime;
 
 const NOON: u64 = 1_800_000_000_000;
@@ -38,8 +38,8 @@ fn at(millis: u64) -> HybridTime {
     HybridTime::at(LogTime(millis))
 }
 
-fn bytes(text: &str) -> SmallBytes {
-    SmallBytes::copy_from_slice(text.as_bytes())
+fn bytes(text: &str) -> Bytes {
+    Bytes::copy_from_slice(text.as_bytes())
 }
 
 fn put(key: &str, value: &str) -> Access {
@@ -89,7 +89,7 @@ impl Log {
 
     fn pass(&mut self, millis: u64) {
         self.now += millis;
-        self.step(Step::Collect(SmallBytes::new()));
+        self.step(Step::Collect(Bytes::new()));
     }
 
     fn prepare(&mut self, attempt: &Attempt, accesses: &[Access]) -> Reply {
@@ -113,7 +113,7 @@ impl Log {
 
     fn finish(&mut self, attempt: &Attempt, committed: Option<HybridTime>) {
         let finish = Chore::Finish { attempt: attempt.clone(), keys: Keys::new(), committed };
-        self.apply(vec![finish], Step::Collect(SmallBytes::new()));
+        self.apply(vec![finish], Step::Collect(Bytes::new()));
     }
 
     fn row(&self, key: &str, moment: Option<HybridTime>) -> Result<Row, Answer> {
@@ -123,7 +123,7 @@ impl Log {
         }
     }
 
-    fn value(&self, key: &str, moment: Option<HybridTime>) -> Option<SmallBytes> {
+    fn value(&self, key: &str, moment: Option<HybridTime>) -> Option<Bytes> {
         self.row(key, moment).unwrap().version.value
     }
 }
@@ -146,7 +146,7 @@ pub(crate) fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is
     for seed in 0..20 {
         let (mut log, mut random) = (Log::new(), Random::new(seed));
         log.limits.history_bytes_max = [1000, u64::MAX][seed as usize % 2];
-        let mut states: Vec<(HybridTime, BTreeMap<&str, SmallBytes>)> = vec![Default::default()];
+        let mut states: Vec<(HybridTime, BTreeMap<&str, Bytes>)> = vec![Default::default()];
         for step in 0..60 {
             log.now += random.below(100);
             let (key, value, mut state) =
@@ -425,4 +425,17 @@ fn no_damaged_command_makes_it_panic() {
         }
     }
     assert!(applied > 300, "{applied}");
+}
+
+#[test]
+fn restore_huge_map_length_fails_without_allocating() {
+    let huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
+    let mut empty = Vec::new();
+    Tablet::default().snapshot().write_to(&mut empty).unwrap();
+    for at in 0..empty.len() {
+        // The snapshot is truncated after the number, so it is valid only if the number replaces the last field.
+        let damaged = [&empty[..at], &huge].concat();
+        let restored = Tablet::default().restore(&mut damaged.as_slice());
+        assert!(restored.is_err() || at == empty.len() - 1, "offset {at}");
+    }
 }

@@ -1,12 +1,13 @@
 //! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned Value".
 
+use bytes::Bytes;
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Version, Write};
-use crate::small_bytes::SmallBytes;
 use crate::tablet::EXCESS_COLLECTED_MAX;
-use crate::tablet::tail_map::TailMap;
+use crate::tablet::ord_map;
 use crate::tablet::version_map::VersionMap;
 use crate::time::HybridTime;
 
@@ -18,7 +19,8 @@ const VERSION_BYTES: u64 = 160;
 pub(super) struct Versions {
     values: VersionMap,
     /// The writes that replaced a version, oldest first.
-    replacements: TailMap<(HybridTime, SmallBytes), Replacement>,
+    #[serde(deserialize_with = "ord_map::deserialize")]
+    replacements: OrdMap<(HybridTime, Bytes), Replacement>,
     /// The sum of [`Replacement::bytes`].
     history_bytes: u64,
     /// The oldest readable timestamp. It moves only when a version is collected, so a partition without writes can be read at any timestamp.
@@ -38,13 +40,13 @@ impl Versions {
     }
 
     /// Returns the newest version of `key` at or before `moment`.
-    pub(super) fn at(&self, key: &SmallBytes, moment: HybridTime) -> Version {
+    pub(super) fn at(&self, key: &Bytes, moment: HybridTime) -> Version {
         let found = self.values.at(key, moment);
         found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
     }
 
     /// Adds a version, which must be the key's newest.
-    pub(super) fn write(&mut self, key: SmallBytes, write: Write, time: HybridTime, now_ms: u64) {
+    pub(super) fn write(&mut self, key: Bytes, write: Write, time: HybridTime, now_ms: u64) {
         if mutated("versions/deletion-ignored") {
             let Write(Some(_)) = write else { return };
         }
@@ -63,7 +65,7 @@ impl Versions {
 
     /// Returns the log time at which the oldest retained version was replaced.
     pub(super) fn history_since_ms(&self) -> Option<u64> {
-        self.replacements.first().map(|(_, replacement)| replacement.at_ms)
+        self.replacements.get_min().map(|(_, replacement)| replacement.at_ms)
     }
 
     /// Removes up to `count` expired versions, and further versions while the byte limit is exceeded.
@@ -76,7 +78,8 @@ impl Versions {
             if self.history_since_ms().is_some_and(is_kept) {
                 return;
             }
-            let Some(((time, key), Replacement { bytes, .. })) = self.replacements.pop_first() else {
+            let Some(((time, key), Replacement { bytes, .. })) = ord_map::pop_first(&mut self.replacements)
+            else {
                 return;
             };
             self.history_bytes = self.history_bytes.saturating_sub(bytes);
@@ -94,8 +97,8 @@ impl Versions {
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let values = self.values.split_off(at);
-        let replacements = self.replacements.take_where(|(_, key)| **key >= *at);
-        let history_bytes = replacements.entries().map(|(_, replacement)| replacement.bytes).sum();
+        let replacements = ord_map::take_where(&mut self.replacements, |(_, key)| **key >= *at);
+        let history_bytes = replacements.iter().map(|(_, replacement)| replacement.bytes).sum();
         self.history_bytes = self.history_bytes.saturating_sub(history_bytes);
         Self { values, replacements, history_bytes, horizon: self.horizon }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::GroupId;
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
@@ -13,7 +14,6 @@ use testkit::hosts::Process;
 
 use crate::protocol::{Answer, Chore, Command, Query, Reply, Step};
 use crate::route::{Freshness, Route};
-use crate::small_bytes::SmallBytes;
 
 /// A fault that is injected into one command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -67,7 +67,7 @@ pub(super) struct Pranks {
     /// Number of commands that the tables have sent.
     pub(super) sent: usize,
     /// The primary key of the last multi-partition transaction that sent a `Prepare` or a `Commit`.
-    pub(super) last_home: Option<SmallBytes>,
+    pub(super) last_home: Option<Bytes>,
     /// The random faults injected so far, by phase.
     pub(super) played: BTreeSet<(Phase, Prank)>,
 }
@@ -134,7 +134,7 @@ impl Route for Mischief {
         self.route.group_of(key)
     }
 
-    fn led(&self) -> Vec<SmallBytes> {
+    fn led(&self) -> Vec<Bytes> {
         self.route.led()
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::{ApplyContext, GroupId, Index, LogTime, Queryable, StateMachine};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
@@ -15,7 +16,6 @@ use testkit::hosts::{Process, WALL_START};
 use crate::Tablet;
 use crate::protocol::{Answer, Command, Query, Reply};
 use crate::route::{Freshness, Route};
-use crate::small_bytes::SmallBytes;
 
 /// Maximum number of earlier states that a stale read may see. `LAG_TIME_MAX` limits their age.
 const LAG_MAX: usize = 6;
@@ -32,16 +32,16 @@ struct Group {
     /// Lead of the group's log time over the true time.
     ahead_ms: u64,
     /// The key at which routers already treat the group as split.
-    cut: Option<SmallBytes>,
+    cut: Option<Bytes>,
 }
 
 /// The groups, by the first key of each.
 #[derive(Clone)]
-pub(super) struct Model(Arc<Mutex<BTreeMap<SmallBytes, Group>>>);
+pub(super) struct Model(Arc<Mutex<BTreeMap<Bytes, Group>>>);
 
 impl Model {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new([(SmallBytes::new(), Group::default())].into())))
+        Self(Arc::new(Mutex::new([(Bytes::new(), Group::default())].into())))
     }
 
     pub(super) fn split(&self, at: &[u8]) {
@@ -50,14 +50,14 @@ impl Model {
             let lower = groups.get_mut(&start).unwrap();
             let (tablet, earlier) = (lower.tablet.split_off(at), lower.earlier.clone());
             let upper = Group { tablet, earlier, cut: None, ..*lower };
-            groups.insert(SmallBytes::copy_from_slice(at), upper);
+            groups.insert(Bytes::copy_from_slice(at), upper);
         }
     }
 
     /// Announces a split to the routers without ever performing it.
     pub(super) fn begin_split(&self, at: &[u8]) {
         let start = self.start_of(at);
-        self.0.lock().unwrap().get_mut(&start).unwrap().cut = Some(SmallBytes::copy_from_slice(at));
+        self.0.lock().unwrap().get_mut(&start).unwrap().cut = Some(Bytes::copy_from_slice(at));
     }
 
     /// Makes the group of `key` leaderless until `until`.
@@ -76,11 +76,11 @@ impl Model {
         self.0.lock().unwrap().get_mut(&start).unwrap().ahead_ms = ahead_ms;
     }
 
-    fn starts(&self) -> Vec<SmallBytes> {
+    fn starts(&self) -> Vec<Bytes> {
         self.0.lock().unwrap().keys().cloned().collect()
     }
 
-    fn start_of(&self, key: &[u8]) -> SmallBytes {
+    fn start_of(&self, key: &[u8]) -> Bytes {
         self.0.lock().unwrap().keys().rfind(|start| ***start <= *key).unwrap().clone()
     }
 
@@ -94,7 +94,7 @@ pub(super) struct ModelRoute {
     model: Model,
     process: Process,
     /// The first keys of the groups. Refreshed only after a routing error.
-    map: Mutex<Vec<SmallBytes>>,
+    map: Mutex<Vec<Bytes>>,
     random: Mutex<Random>,
 }
 
@@ -110,7 +110,7 @@ impl ModelRoute {
 
     fn with_group<T>(
         &self,
-        keys: &[SmallBytes],
+        keys: &[Bytes],
         needs_leader: bool,
         work: impl FnOnce(&mut Group) -> T,
     ) -> Result<T, Error> {
@@ -139,7 +139,7 @@ impl Route for ModelRoute {
             .map(|start| GroupId(start.first().copied().unwrap_or(0).into()))
     }
 
-    fn led(&self) -> Vec<SmallBytes> {
+    fn led(&self) -> Vec<Bytes> {
         self.model.starts().into_iter().skip(self.process.id().0 as usize - 1).step_by(4).collect()
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the sweeper, with locks that no request encounters.
 
+use bytes::Bytes;
 use futures::future::join_all;
 
 use super::clients::key;
@@ -8,7 +9,6 @@ use super::world::{Ground, Scenario, World};
 use crate::name::Attempt;
 use crate::protocol::{Access, Answer, Command, LEFTOVERS_MAX, Query, Reply, Step};
 use crate::route::Freshness;
-use crate::small_bytes::SmallBytes;
 
 /// Leaves `count` locks in the partition of key 0, as a crashed coordinator would. Returns the newest holder.
 fn abandon(world: &mut World, home: u8, count: usize) -> Attempt {
@@ -16,7 +16,7 @@ fn abandon(world: &mut World, home: u8, count: usize) -> Attempt {
         let attempts: Vec<_> =
             (0..count).map(|_| Attempt { name: app.table.name(key(home)), number: 1 }).collect();
         let prepare = |attempt: &Attempt| {
-            let key = SmallBytes::from([&key(0)[..], &attempt.name.nonce.to_le_bytes()].concat());
+            let key = Bytes::from([&key(0)[..], &attempt.name.nonce.to_le_bytes()].concat());
             let accesses = vec![Access { key, read: None, write: None }];
             let step = Step::Prepare { attempt: attempt.clone(), after: attempt.name.born, accesses };
             let limits = Scenario::new(Ground::Model, 0).config().limits();
