@@ -1,4 +1,4 @@
-//! [`PartitionsBuilder`]: says what a new cluster begins with, and starts the partitions of one host.
+//! [`PartitionsBuilder`]: configures the initial layout of a cluster, and starts the partitions of one host.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,16 +24,16 @@ use crate::site::Site;
 use crate::steward::Steward;
 use crate::timer::unless;
 
-/// The channel of the host on which routers call each other.
+/// The host channel that carries the RPCs between routers.
 const CHANNEL: u32 = u32::MAX - 1;
-/// The copies of a partition, unless more are asked for or there are fewer hosts.
+/// Default replication factor. Lowered if there are fewer hosts.
 const COPIES: usize = 3;
-/// The engine in which every replica would drive a split, and none could be added.
+/// The unsupported engine: without a leader, every replica would drive a split, and no replica could be added.
 const LEADERLESS: EngineName = EngineName("paxos");
 
 impl<S: Partition> Partitions<S> {
-    /// Begins the partitions of this host. Each starts as `S::default()`. They take the host's group 0, and those from
-    /// [`Map::FIRST_GROUP`](crate::Map::FIRST_GROUP) on.
+    /// Returns a builder for the partitions of this host. Each partition starts as `S::default()`. The partitions use the host's group 0,
+    /// and the groups from [`Map::FIRST_GROUP`](crate::Map::FIRST_GROUP) on.
     pub fn open<D: 'static, E: 'static>(host: &Host<D, E>) -> PartitionsBuilder<S, D, E>
     where
         S: Default,
@@ -41,7 +41,7 @@ impl<S: Partition> Partitions<S> {
         Self::open_with(host, S::default)
     }
 
-    /// As [`open`](Self::open), with a function that makes a state machine without keys: the same on all hosts.
+    /// Returns a builder like [`open`](Self::open), with a function that creates an empty state machine. Use the same function on all hosts.
     pub fn open_with<D: 'static, E: 'static>(
         host: &Host<D, E>,
         empty: impl Fn() -> S + Send + Sync + 'static,
@@ -60,7 +60,8 @@ impl<S: Partition> Partitions<S> {
     }
 }
 
-/// Partitions that are yet to be started. Hosts, scheme and copies count when the cluster begins; afterwards the map does.
+/// A builder for [`Partitions`]. Hosts, scheme and replication factor apply only when the cluster is bootstrapped; afterwards the map
+/// determines them.
 pub struct PartitionsBuilder<S, D, E> {
     host: Host<D, E>,
     factory: Factory<S>,
@@ -74,8 +75,8 @@ pub struct PartitionsBuilder<S, D, E> {
 }
 
 impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
-    /// The hosts that the cluster begins with, this one included: the same on each of them, and at every start. Those with the lowest
-    /// numbers vote on the map: three, or as many as there are copies if that is more.
+    /// Sets the initial hosts, including this host. Use the same list on each of them, and at every start. The hosts with the lowest ids
+    /// are the voters of the map: 3, or [`copies`](Self::copies) if that is higher.
     #[must_use]
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
         self.hosts = hosts.into_iter().map(Into::into).collect();
@@ -83,15 +84,15 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Fixed partitions: a key's is chosen by its [hash](crate::stable_hash). Their number never changes, so choose some ten times the
-    /// hosts that there will ever be.
+    /// Partitions keys by their [hash](crate::stable_hash) into `count` fixed partitions. The count never changes, so choose about 10 times
+    /// the highest expected number of hosts.
     #[must_use]
     pub fn by_hash(mut self, count: u32) -> Self {
         self.scheme = Some(Scheme::Hash(count));
         self
     }
 
-    /// Key ranges, cut at these keys at first: `["g", "p"]` makes three, and so does `["", "g", "p"]`.
+    /// Partitions keys by range, with `cuts` as the initial boundaries. `["g", "p"]` gives 3 ranges, and so does `["", "g", "p"]`.
     #[must_use]
     pub fn by_range(mut self, cuts: impl IntoIterator<Item = impl Into<Key>>) -> Self {
         let cuts: BTreeSet<Key> = cuts.into_iter().map(Into::into).filter(|cut| !cut.0.is_empty()).collect();
@@ -99,15 +100,15 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// The replicas of each partition. 3 by default, or one on each host if there are fewer.
+    /// Sets the replication factor: the number of replicas of each partition. The default is 3, or the number of hosts if that is lower.
     #[must_use]
     pub fn copies(mut self, copies: usize) -> Self {
         self.copies = Some(copies);
         self
     }
 
-    /// This host is none of the first: it waits until another calls [`add_host`](Partitions::add_host), and needs neither hosts nor a
-    /// scheme. Start it like this every time.
+    /// Joins an existing cluster. The host waits until another host calls [`add_host`](Partitions::add_host), and needs neither a host list
+    /// nor a scheme. Call `join` at every start of this host.
     #[must_use]
     pub fn join(mut self) -> Self {
         self.joins = true;
@@ -133,10 +134,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self
     }
 
-    /// Starts them as tasks of the current tokio runtime, and returns at once. Requests wait until this host has reached the map.
+    /// Starts the partitions as tasks of the current tokio runtime, and returns at once. Requests wait until this host has synced the map.
     ///
     /// # Errors
-    /// [`StartError`], with what to do about it.
+    /// [`StartError`], whose message names the remedy.
     pub fn start(self) -> Result<Partitions<S>, StartError> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         self.config.check()?;

@@ -5,24 +5,24 @@ use std::time::Duration;
 use consensus_api::options;
 
 options! {
-    /// The options of one host's partitions. Those of the groups themselves are the host's.
+    /// The options of one host's partitions. The consensus groups themselves use the host's options.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct PartitionsConfig {
-        /// How long the router tries to get a request answered. An attempt at a replica on this host has that replica's deadline instead.
+        /// Timeout of a request, including all retries. An attempt on a local replica uses that replica's timeout instead.
         #[doc(alias = "timeout")]
         request_deadline: Duration = [10 s] in [2 ms ..= 1_000_000 days],
-        /// How long a caller waits for a split, a move, or the partitions to be ready. The change goes on after that.
+        /// Time that a caller waits for a split, a move, or the partitions to be ready. The change continues after the timeout.
         change_deadline: Duration = [15 min] in [2 ms ..= 1_000_000 days],
-        /// A host that does not answer within this time is passed over. Well above a round trip.
+        /// Time after which a host that does not respond is skipped. Should be well above a round trip.
         probe_timeout: Duration = [500 ms] in [4 ms ..= 1 h],
-        /// A new group that has not begun after this time, and waits for a host that is silent or does not run it, is founded anew without that host.
-        /// A split waits for a silent host, unless the host is draining.
+        /// Bootstrap timeout of a new group. If the group still waits for a host that does not respond or does not run the group, it is
+        /// bootstrapped again without that host. A split keeps waiting for an unreachable host, unless the host is draining.
         founding_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
-        /// Moves that this host drives at once, and as many splits.
+        /// Maximum number of moves that this host drives concurrently. Splits have a separate limit of the same size.
         changes_max: usize = [4] in [1 ..= 1024],
-        /// Bytes of a half that go into one command of its new group, or fewer if the group takes no command so large.
+        /// Maximum bytes per command when a split transfers its upper half. Lowered if the new group's command size limit requires it.
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],
-        /// Bytes of other hosts' requests under way on this one; further ones are sent elsewhere, or again.
+        /// Maximum bytes of other hosts' requests in flight on this host. Further requests are rejected, and their routers retry them.
         served_bytes_max: usize = [64 MiB] in [1 ..],
     }
 }

@@ -1,4 +1,4 @@
-//! [`Error`]: why a request has no answer, and whether it may have happened.
+//! [`Error`]: the errors of requests, and whether a request may have taken effect.
 
 use consensus_api::PayloadError;
 use serde::{Deserialize, Serialize};
@@ -8,40 +8,41 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// The keys belong to several partitions, or to both halves of a split, as [`map`](crate::Partitions::map) shows by now. **It did not happen.**
+    /// The keys belong to several partitions, or to both halves of a split; [`map`](crate::Partitions::map) already reflects this.
+    /// **The request had no effect.**
     #[error("the keys are no longer together, group them again; it did not happen")]
     Apart,
-    /// It cannot be done now, and was tried until the deadline where that makes sense. **It did not happen.**
+    /// The request cannot be served now. Where retries can help, it was retried until its timeout. **The request had no effect.**
     #[error("{reason}; it did not happen, try again")]
     Unavailable {
-        /// What was in the way last.
+        /// The last failure.
         reason: String,
     },
-    /// It cannot be done like this. **It did not happen.**
+    /// The request is invalid. **It had no effect.**
     #[error("{reason}; it did not happen")]
     Refused {
-        /// Why, and the remedy.
+        /// The cause and the remedy.
         reason: String,
     },
-    /// **It may have happened, or may still happen,** at most once. Read before you retry, or make the command idempotent.
+    /// **The command may have taken effect, or may still take effect,** at most once. Read before you retry, or make the command idempotent.
     #[error("the outcome is unknown: {reason}; it may have happened")]
     OutcomeUnknown {
-        /// Why the outcome cannot be known.
+        /// The reason why the outcome is unknown.
         reason: String,
     },
-    /// A change is recorded in the map, and was not complete when the caller's wait ended. **It goes on.**
+    /// A change is recorded in the map, but did not complete before the caller's timeout. **The change continues.**
     #[error("{reason}; it goes on, look at the map")]
     Unfinished {
-        /// What is not complete.
+        /// The incomplete change.
         reason: String,
     },
-    /// The partitions of this host were shut down, or its replica of the map has stopped. **It did not happen.**
+    /// The partitions of this host were shut down, or its replica of the map has stopped. **The request had no effect.**
     #[error("the partitions of this host have stopped; it did not happen, ask another host")]
     Stopped,
 }
 
 impl Error {
-    /// Whether the request may have been carried out, or may still be.
+    /// Returns true if the request may have taken effect, or may still take effect.
     pub const fn may_have_happened(&self) -> bool {
         matches!(self, Self::OutcomeUnknown { .. } | Self::Unfinished { .. })
     }
@@ -58,7 +59,7 @@ impl Error {
         Self::OutcomeUnknown { reason: reason.into() }
     }
 
-    /// A request was carried out, and its answer cannot be delivered.
+    /// Returns the error for a request that was executed, but whose response cannot be delivered.
     pub(crate) const fn unanswerable(is_command: bool, reason: String) -> Self {
         if is_command { Self::OutcomeUnknown { reason } } else { Self::Refused { reason } }
     }
@@ -72,7 +73,7 @@ impl Error {
     }
 }
 
-/// What is wrong with one replica makes a request unavailable only, for there are others.
+/// Converts a replica's error. A fault of one replica becomes `Unavailable`, because another replica may serve the request.
 impl From<consensus_api::Error> for Error {
     fn from(error: consensus_api::Error) -> Self {
         use consensus_api::Error as Of;

@@ -1,7 +1,7 @@
-//! [`Keeper`]: starts the replicas that the map gives this host, and removes those that it has taken away.
+//! [`ReplicaManager`]: starts the replicas that the map assigns to this host, and removes those that it no longer assigns.
 //!
-//! It acts on no map that is older than its own start. By an older one it might remove a log that is needed again, or found for a second
-//! time a group that has moved away.
+//! The manager never acts on a map from before its own start. With such a map it might remove a log that is needed again, or bootstrap
+//! a group a second time after the group has moved away.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::shard::{Factory, Shard};
 use crate::site::Site;
 use crate::timer::sleep;
 
-/// Gives a group that is about to start the user's options.
+/// A function that applies the user's options to a group before the group starts.
 pub(crate) type Tuning<M, D, E> = Box<dyn Fn(GroupBuilder<M, D, E>) -> GroupBuilder<M, D, E> + Send + Sync>;
 
 pub(crate) struct Keeper<S: Partition, D, E> {
@@ -31,12 +31,12 @@ pub(crate) struct Keeper<S: Partition, D, E> {
     pub(crate) host: Host<D, E>,
     pub(crate) factory: Factory<S>,
     pub(crate) tuning: Tuning<Shard<S>, D, E>,
-    /// The groups that could not be started or removed, and were reported.
+    /// The groups whose start or removal has failed and was logged.
     pub(crate) failing: BTreeSet<GroupId>,
 }
 
 impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
-    /// Ends when the site stops.
+    /// Applies each new map until the partitions stop.
     pub(crate) async fn run(mut self, layout: Option<Layout>) -> Result<(), Error> {
         self.announce(layout).await?;
         let site = self.site.clone();
@@ -50,7 +50,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
         }
     }
 
-    /// Records this start in the map's log. That names this life, and brings the map up to date.
+    /// Records this start in the map's log. The entry identifies this incarnation of the host. Once it is applied, the local map is current.
     async fn announce(&self, layout: Option<Layout>) -> Result<(), Error> {
         let site = &*self.site;
         let entry = loop {
@@ -77,7 +77,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
                     OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
                 }
                 failures.extend(self.start(group, placement).err().map(|error| (group, error.to_string())));
-                // Thousands of starts must not hold up the groups that run already.
+                // Thousands of starts must not starve the groups that already run.
                 tokio::task::yield_now().await;
             }
         }
@@ -100,7 +100,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
     fn start(&self, group: GroupId, placement: &Placement) -> Result<(), StartError> {
         let builder = self.host.group(group, placement.founders(), Shard::new(self.factory.clone()));
         let builder = (self.tuning)(builder);
-        // Once a group is founded, the log of each founder names the members. A replica without a log must never found it again.
+        // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
         let founds = placement.stage == Stage::Founding && placement.is_settled_on(self.site.id);
         let replica = if founds { builder.start() } else { builder.join().start() }?;
         self.site.replicas_mut().insert(group, replica.of_any_engine());

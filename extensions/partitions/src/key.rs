@@ -1,4 +1,4 @@
-//! [`Key`] and [`KeyRange`]: bytes, in their order.
+//! [`Key`] and [`KeyRange`]: byte strings in lexicographic order.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -64,48 +64,48 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The keys from `start` up to, but without, `end`.
+/// The keys from `start` (inclusive) to `end` (exclusive).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct KeyRange {
     /// The lowest key. The empty key is the lowest of all.
     pub start: Key,
-    /// The lowest key above the range; `None` if it has no end.
+    /// The exclusive upper bound; `None` if the range is unbounded.
     pub end: Option<Key>,
 }
 
 impl KeyRange {
-    /// All keys.
+    /// Returns the range of all keys.
     pub fn all() -> Self {
         Self::starting_at(Key::default())
     }
 
-    /// The keys from `start` up to, but without, `end`.
+    /// Returns the range from `start` (inclusive) to `end` (exclusive).
     pub fn new(start: impl Into<Key>, end: impl Into<Key>) -> Self {
         Self { start: start.into(), end: Some(end.into()) }
     }
 
-    /// The keys from `start` on.
+    /// Returns the range of all keys at or above `start`.
     pub fn starting_at(start: impl Into<Key>) -> Self {
         Self { start: start.into(), end: None }
     }
 
-    /// Whether the key is one of them.
+    /// Returns true if `key` is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.start.as_ref() <= key && self.end.as_ref().is_none_or(|end| key < end.as_ref())
     }
 
-    /// Whether there is no such key.
+    /// Returns true if the range contains no key.
     pub fn is_empty(&self) -> bool {
         !self.contains(self.start.as_ref())
     }
 
-    /// The keys that are in both ranges.
+    /// Returns the range of keys that are in both ranges.
     pub(crate) fn intersection(&self, other: &Self) -> Self {
         let end = self.end.iter().chain(&other.end).min().cloned();
         Self { start: (&self.start).max(&other.start).clone(), end }
     }
 
-    /// The keys below `at` and the others; `None` if one of the two ranges would be empty.
+    /// Splits the range into the keys below `at` and the rest. Returns `None` if either part would be empty.
     pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
         (self.start < *at && self.contains(at.as_ref())).then(|| {
             (Self::new(self.start.clone(), at.clone()), Self { start: at.clone(), end: self.end.clone() })

@@ -3,23 +3,23 @@
 //! Implement [`Partition`] for a state machine, and open [`Partitions`] on every host. `docs/partitions.md` has an example, the work of
 //! operators, and the limits.
 //!
-//! # The parts
+//! # Modules
 //!
-//! | part | question |
+//! | module | responsibility |
 //! |---|---|
-//! | `map` | Which group holds which keys, on which hosts, and what is under way? The state machine of group 0. |
-//! | `shard` | Which keys does this group serve, by its own log? It holds the user's state machine. |
-//! | `router`, `server`, `exchange` | How does a request reach a replica, and a command only once? |
-//! | `keeper` | Which replicas run on this host? |
-//! | `steward` | What is the next step of a split or a move? |
+//! | `map` | The state machine of group 0: the keys and hosts of each group, and the splits and moves in progress. |
+//! | `shard` | The state machine of a partition. It wraps the user's state machine, and records in its own log which keys it serves. |
+//! | `router`, `server`, `rpc` | Routing of a request to a replica, with at-most-once execution of commands. |
+//! | `replica_manager` | Starting and removing the replicas of this host. |
+//! | `reconciler` | Executing the steps of splits and moves. |
 //!
-//! # What holds
+//! # Invariants
 //!
-//! * **One group for a key.** A group serves a key by its own log, and gives it up there before another gets it. So a map that is out of
-//!   date costs time, and never gives a wrong answer.
-//! * **At most once.** A command is tried again only if it certainly did not happen. A frame that arrives twice counts once, also after a
+//! * **One group per key.** A group's own log determines which keys it serves, and the group gives up a key there before another group
+//!   gets it. A stale map therefore adds latency, but never causes a wrong result.
+//! * **At most once.** A command is retried only if it certainly had no effect. A duplicate frame is not executed again, even after a
 //!   restart.
-//! * **Recorded first.** A split or a move is in the map before its first step, and every step may be repeated by any host.
+//! * **Recorded first.** A split or a move is in the map before its first step, and any host may repeat any step.
 
 mod builder;
 mod config;
@@ -52,7 +52,7 @@ pub use map::{Map, MapEntry, Split};
 pub use partition::Partition;
 pub use span::{Span, stable_hash};
 
-/// The programs in these pages are tests.
+/// Runs the examples of these pages as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 #[doc = include_str!("../../../docs/partitions.md")]

@@ -1,6 +1,7 @@
-//! [`Router`]: finds the partition of a request, and a replica that takes it.
+//! [`Router`]: finds the partition of a request, and a replica that serves it.
 //!
-//! It trusts no map: a group that does not serve the keys says so, and has done nothing. Only what certainly did not happen is tried again.
+//! The router tolerates stale maps: a group that does not serve the keys rejects the request without effect. The router retries only
+//! requests that certainly had no effect.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,16 +21,16 @@ use crate::shard::request::{Reply, Request};
 use crate::site::Site;
 use crate::timer::{sleep, unless};
 
-/// The first pause between two attempts. It doubles, up to a quarter of the timeout of a probe.
+/// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 type Attempt<T> = Result<Reply<T>, Error>;
 
 pub(crate) struct Router<S: Partition> {
     pub(crate) site: Arc<Site<S>>,
-    /// The leaders that other hosts have named, for groups without a replica here.
+    /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
-    /// Held while a map is fetched, so that many requests cause one fetch. It counts the fetches.
+    /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts the fetches.
     fetching: tokio::sync::Mutex<usize>,
 }
 
@@ -38,7 +39,7 @@ impl<S: Partition> Router<S> {
         Self { site, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
     }
 
-    /// Has the request of these bytes carried out by the partition of its keys.
+    /// Executes the encoded request in the partition of its keys, with retries.
     pub(crate) async fn route<R: Request<S>>(&self, bytes: Bytes) -> Result<R::Output, Error> {
         let site = &*self.site;
         let (deadline, mut pause) = (site.after(site.config.request_deadline), PAUSE_MIN);
@@ -72,14 +73,14 @@ impl<S: Partition> Router<S> {
         };
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         if request.is_within(&upper) {
-            // The new group of a split serves as soon as it has the half, which the map learns later.
+            // The new group of a split serves as soon as it has the upper half, before the map records that.
             return Box::pin(self.ask(map, heir, request, bytes, deadline)).await;
         }
-        // The old group has sealed the half, so no group takes this command any more.
+        // The old group has sealed the upper half, so no group accepts a command for both halves any more.
         if R::IS_COMMAND && !request.is_within(&lower) { Err(Error::Apart) } else { Ok(reply) }
     }
 
-    /// Asks the replicas of a group in turn, until one takes the request. `bytes` are those of `request`.
+    /// Tries the replicas of `group` in order, until a replica serves the request. `bytes` is the encoding of `request`.
     pub(crate) async fn ask<R: Request<S>>(
         &self,
         map: &Map,
@@ -91,7 +92,7 @@ impl<S: Partition> Router<S> {
         let site = &*self.site;
         let placement = map.placement(group).filter(|placement| placement.stage != Stage::Founding);
         let Some(placement) = placement else { return Ok(Reply::Elsewhere) };
-        // A replica that answers without a leader may be too far behind to know that its group has opened.
+        // A replica that serves a stale read may lag too far to know that its group has opened.
         let is_stale = !request.needs_leader();
         let asks_next = move |outcome: &Attempt<R::Output>| match outcome {
             Ok(reply) => is_stale && matches!(reply, Reply::Elsewhere),
@@ -116,7 +117,7 @@ impl<S: Partition> Router<S> {
         outcome
     }
 
-    /// The hosts to ask, the most promising first; this one only while its replica is on its way in or out.
+    /// Returns the hosts to try, best first. Includes this host only while its replica is joining or leaving.
     fn others(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
         let site = &*self.site;
         let leader = site.leader_of(group).or_else(|| self.leaders().get(&group).copied());
@@ -146,7 +147,7 @@ impl<S: Partition> Router<S> {
             let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
             return site.execute(group, request).await;
         }
-        // A command that is sent to a dead host has an unknown outcome, so the host is asked first whether it lives.
+        // A command sent to a dead host has an unknown outcome, so probe the host first.
         let to = match exchange.recently_heard(host) {
             Some(life) => life,
             None => exchange.probe(host, group).await?.0,
@@ -175,7 +176,8 @@ impl<S: Partition> Router<S> {
         }
     }
 
-    /// Pauses, unless a newer map comes. This host may be cut off from the map's leader, so it asks another host for one meanwhile.
+    /// Backs off until a newer map arrives or `backoff` has passed. This host may be partitioned from the map's leader, so it also fetches
+    /// the map from another host.
     async fn wait_for_newer(&self, map: &Map, pause: Duration, deadline: Time) -> Result<(), Error> {
         let paused = join(self.fetch_newer(map), sleep(&*self.site.clock, pause));
         let newer = self.site.map_where(deadline, |newer| newer.epoch() > map.epoch());

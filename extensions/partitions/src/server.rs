@@ -1,4 +1,4 @@
-//! [`Server`]: the task that takes all frames of the channel. It hands answers to their calls, and carries out the calls of other hosts.
+//! [`Server`]: the task that receives all RPC frames. It delivers responses to pending calls, and executes the calls of other hosts.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::partition::Partition;
 use crate::shard::request::{Order, Question, Request, behind};
 use crate::site::Site;
 
-/// What a call takes of the budget beside its body.
+/// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
 
 #[derive(Clone, Copy)]
@@ -28,11 +28,11 @@ struct Call {
     from: NodeId,
     id: CallId,
     kind: Kind,
-    /// The life of this host.
+    /// The incarnation of this host.
     life: Life,
 }
 
-/// A call that has ended, what it took of the budget, and its outcome.
+/// A completed call, its share of `served_bytes_max`, and its outcome.
 type Ended = (Call, usize, Result<Bytes, Error>);
 
 pub(crate) struct Server<S: Partition> {
@@ -90,7 +90,7 @@ impl<S: Partition> Server<S> {
                 let mut is_for_this_life = to == call.life;
                 is_for_this_life |= mutated("server/earlier-life-forgotten");
                 if !is_for_this_life {
-                    // The earlier life may have had the same frame.
+                    // The earlier incarnation may have executed the same frame.
                     let reason = format!("host {} has restarted", self.site.id);
                     return self.answer(call, Err(Error::unknown(reason)));
                 }
@@ -139,7 +139,7 @@ impl<S: Partition> Server<S> {
     }
 
     fn send(&self, call: Call, answer: Frame) {
-        // If it is lost, the caller asks again.
+        // If the response is lost, the caller resends the call.
         let _ = self.site.exchange.send(call.from, call.kind.lane(), answer);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Site`]: what router, server, keeper and steward of one host share.
+//! [`HostContext`]: the state that the router, server, replica manager and reconciler of one host share.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,7 +32,7 @@ pub(crate) struct Site<S: Partition> {
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) exchange: Exchange,
     pub(crate) replicas: RwLock<Replicas<S>>,
-    /// The epoch of the map that the keeper has last carried out.
+    /// The epoch of the last map that the replica manager has applied.
     pub(crate) kept: AtomicU64,
     pub(crate) is_stopped: AtomicBool,
 }
@@ -46,7 +46,7 @@ impl<S: Partition> Site<S> {
         self.replicas.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The leader of a group, as this host's replica of it knows.
+    /// Returns the leader of `group`, as known to the local replica.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if group == GroupId::ZERO { self.core.known_leader() } else { self.replica(group)?.known_leader() }
     }
@@ -56,7 +56,7 @@ impl<S: Partition> Site<S> {
     }
 
     pub(crate) fn presence(&self, group: GroupId) -> Presence {
-        // The epoch is read first: the replica is then one that the keeper has left or started at it.
+        // Read the epoch first, so that the replica is at least as current as that epoch.
         let kept = self.kept.load(Ordering::Acquire);
         let status =
             self.replica(group).map(|replica| replica.status()).filter(|status| status.stopped.is_none());
@@ -66,7 +66,7 @@ impl<S: Partition> Site<S> {
         Presence { runs: status.is_some(), has_begun, lacks_log, kept }
     }
 
-    /// What a host, this one or another, has of a group; `None` if it does not answer.
+    /// Returns the state of `group` on a local or remote host, or `None` if the host does not respond.
     pub(crate) async fn presence_at(&self, host: NodeId, group: GroupId) -> Option<Presence> {
         if host == self.id {
             return Some(self.presence(group));
@@ -74,7 +74,7 @@ impl<S: Partition> Site<S> {
         self.exchange.probe(host, group).await.ok().map(|(_, presence)| presence)
     }
 
-    /// Those of these hosts that answer, and whose presence in the group fulfils the condition.
+    /// Returns the `hosts` that respond, and whose state of `group` satisfies `holds`.
     pub(crate) async fn hosts_where(
         &self,
         hosts: &[NodeId],
@@ -89,7 +89,7 @@ impl<S: Partition> Site<S> {
             .collect()
     }
 
-    /// Carries out a request on this host's replica. One without a leader says so at once, for another may have one.
+    /// Executes a request on the local replica. Fails at once if the request needs a leader and the replica knows none: another replica may.
     pub(crate) async fn execute<R: Request<S>>(
         &self,
         group: GroupId,
@@ -103,7 +103,7 @@ impl<S: Partition> Site<S> {
         request.execute(&replica).await
     }
 
-    /// A map with every change that was made before this call.
+    /// Returns a map that includes every change made before this call.
     pub(crate) async fn current_map(&self) -> Result<Arc<Map>, Error> {
         self.core.read(|_| ()).await?;
         Ok(self.latest.get())
@@ -113,7 +113,7 @@ impl<S: Partition> Site<S> {
         self.core.propose(change).await?
     }
 
-    /// The first map that fulfils the condition, once this host takes part; `None` at the deadline.
+    /// Waits until this host's start is recorded and the map satisfies `holds`. Returns `None` at the deadline.
     pub(crate) async fn map_where(
         &self,
         deadline: Time,
@@ -124,7 +124,7 @@ impl<S: Partition> Site<S> {
             if self.is_stopped.load(Ordering::Acquire) {
                 return Err(Error::Stopped);
             }
-            // The life is read first: a map that is read afterwards is no older than this start.
+            // Read the incarnation first, so that the map is no older than this start.
             if let Some(map) = self.exchange.life().map(|_| self.latest.get()).filter(|map| holds(map)) {
                 return Ok(Some(map));
             }
@@ -135,7 +135,7 @@ impl<S: Partition> Site<S> {
         }
     }
 
-    /// The newest map that this host has seen, as soon as there is one.
+    /// Returns the newest map that this host has seen, and waits for the first map.
     pub(crate) async fn known_map(&self, deadline: Time) -> Result<Arc<Map>, Error> {
         let map = self.map_where(deadline, |map| !map.partitions().is_empty()).await?;
         map.ok_or_else(|| {

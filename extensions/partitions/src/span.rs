@@ -1,4 +1,4 @@
-//! [`Span`]: the keys of a partition, by their order or by their hash.
+//! [`Span`]: the keys of a partition, by range or by hash.
 
 use std::fmt;
 
@@ -11,17 +11,17 @@ use crate::key::{Key, KeyRange};
 pub enum Span {
     /// The keys of a range. *Patterns of Distributed Systems*, "Key-Range Partitions".
     Range(KeyRange),
-    /// The keys whose [`stable_hash`], divided by `count`, leaves `index`. *Patterns of Distributed Systems*, "Fixed Partitions".
+    /// The keys whose [`stable_hash`] modulo `count` equals `index`. *Patterns of Distributed Systems*, "Fixed Partitions".
     Slot {
-        /// Which of the partitions it is, from 0.
+        /// The index of the partition, from 0.
         index: u32,
-        /// How many there are.
+        /// The number of partitions.
         count: u32,
     },
 }
 
 impl Span {
-    /// Whether the key is one of them.
+    /// Returns true if `key` is in the span.
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
             Self::Range(range) => range.contains(key),
@@ -29,7 +29,7 @@ impl Span {
         }
     }
 
-    /// The range, unless keys are partitioned by their hash.
+    /// Returns the range, or `None` for a hash slot.
     pub const fn range(&self) -> Option<&KeyRange> {
         match self {
             Self::Range(range) => Some(range),
@@ -48,7 +48,7 @@ impl Span {
         }
     }
 
-    /// The keys below `at` and the others; `None` unless it is a range with keys on both sides.
+    /// Splits the span into the keys below `at` and the rest. Returns `None` unless it is a range with keys on both sides.
     pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
         let (lower, upper) = self.range()?.cut(at)?;
         Some((Self::Range(lower), Self::Range(upper)))
@@ -64,8 +64,8 @@ impl fmt::Display for Span {
     }
 }
 
-/// The hash that assigns keys to fixed partitions. Stored data depends on it, so it is the same on every machine and in every version:
-/// FNV-1a with 64 bits, then the finalizer of SplitMix64, because the low bits of FNV depend on the low bits of the key alone.
+/// Returns the hash that assigns keys to fixed partitions. Stored data depends on it, so it is the same on every machine and in every
+/// version: 64-bit FNV-1a, then the finalizer of SplitMix64, because the low bits of FNV depend only on the low bits of the key's bytes.
 pub fn stable_hash(key: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = key.iter().fold(0xcbf2_9ce4_8422_2325, step);
@@ -82,7 +82,7 @@ pub(crate) fn slot_of(key: &[u8], count: u32) -> Option<u32> {
 mod tests {
     use super::*;
 
-    /// The numbers come from another implementation.
+    /// The expected values come from an independent implementation.
     #[test]
     fn the_hash_never_changes() {
         assert_eq!(stable_hash(b""), 0xf52a_15e9_a9b5_e89b);

@@ -1,4 +1,4 @@
-//! Waiting by the host's clock, which a simulator may replace.
+//! Timers on the host's clock, which a simulator may replace.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -16,7 +16,7 @@ pub(crate) async fn sleep(clock: &dyn Clock, time: Duration) {
     sleep_until(clock, clock.now() + time).await;
 }
 
-/// The outcome of `work`, unless `end` comes first. If both are ready, the outcome counts.
+/// Returns the output of `work`, or `None` if `end` completes first. If both are ready, `work` wins.
 pub(crate) async fn unless<T>(end: impl Future, work: impl Future<Output = T>) -> Option<T> {
     match select(pin!(work), pin!(end)).await {
         Either::Left((outcome, _)) => Some(outcome),

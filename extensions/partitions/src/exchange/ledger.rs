@@ -1,7 +1,8 @@
-//! [`Ledger`]: the commands that this life of a host has taken from others. *Patterns of Distributed Systems*, "Idempotent Receiver".
+//! [`DedupTable`]: the commands that this incarnation of a host has received from other hosts. *Patterns of Distributed Systems*,
+//! "Idempotent Receiver".
 //!
-//! Refusals are remembered like any answer: a command that "did not happen" must not happen when its frame arrives again. Forgetting is
-//! safe, because what is forgotten is ignored: its caller learns at worst that the outcome is unknown.
+//! Rejections are cached like any response: a rejected command must not execute when its frame arrives again. Eviction is safe, because
+//! an evicted call is ignored: at worst, its caller gets an unknown outcome.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +11,9 @@ use consensus_api::{Frame, NodeId};
 use crate::exchange::message::{CallId, Life};
 use crate::mutation::mutated;
 
-/// Commands that are remembered for one caller.
+/// Maximum number of commands recorded for one caller.
 pub(super) const CALLS_MAX: usize = 1 << 16;
-/// Bytes of answers that are kept for one caller.
+/// Maximum bytes of responses cached for one caller.
 pub(super) const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Default)]
@@ -23,7 +24,7 @@ pub(crate) struct Ledger {
 #[derive(Default)]
 struct Caller {
     life: Life,
-    /// Lower numbers are ignored.
+    /// Calls with lower numbers are ignored.
     floor: u64,
     taken: BTreeMap<u64, Option<Frame>>,
     answer_bytes: usize,
@@ -33,12 +34,12 @@ struct Caller {
 pub(crate) enum Admission {
     New,
     Answered(Frame),
-    /// It is under way, or was forgotten.
+    /// The call is still in flight, or its record or response is not cached.
     Ignored,
 }
 
 impl Ledger {
-    /// Says [`Admission::New`] at most once for a call.
+    /// Records a call. Returns [`Admission::New`] at most once for each call.
     pub(crate) fn admit(&mut self, from: NodeId, id: CallId, floor: u64) -> Admission {
         let caller = self.callers.entry(from).or_default();
         if id.life > caller.life {

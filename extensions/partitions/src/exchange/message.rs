@@ -1,5 +1,4 @@
-//! What hosts send each other on the channel of partitions: a version byte and a [`Head`] in the frame's head, a request or its answer in
-//! the body.
+//! The RPC messages between hosts. A frame's head holds a version byte and a [`Head`]; its body holds a request or a response.
 
 use bytes::Bytes;
 use consensus_api::{Frame, GroupId, Lane, NodeId, Payload};
@@ -10,11 +9,11 @@ use crate::error::Error;
 /// Frames of another version are dropped.
 const VERSION: u8 = 1;
 
-/// One run of a host's partitions: the entry of the map's log that recorded its start. So a later one is higher.
+/// One run of a host's partitions, identified by the index of the map log entry that recorded its start. Later runs have higher values.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Life(pub(crate) u64);
 
-/// Names a call among all that its host ever makes.
+/// The id of a call, unique among all calls that its host ever makes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct CallId {
     pub(crate) life: Life,
@@ -23,14 +22,14 @@ pub(crate) struct CallId {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Kind {
-    /// Asks for the [`Presence`] of the group.
+    /// Requests the [`Presence`] of the group.
     Probe(GroupId),
-    /// Asks for the host's map, if its epoch is higher.
+    /// Requests the host's map, if its epoch is above `newer_than`.
     Map {
         newer_than: u64,
     },
     Query(GroupId),
-    /// Only the life `to` may carry it out, because only that one remembers whether it has.
+    /// A command. Only the incarnation `to` may execute it, because only that incarnation can detect a duplicate.
     Command {
         group: GroupId,
         to: Life,
@@ -47,15 +46,15 @@ impl Kind {
     }
 }
 
-/// What a host has of a group.
+/// The state of a group's replica on one host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Presence {
     pub(crate) runs: bool,
-    /// Its replica has applied an entry.
+    /// True if the replica has applied an entry.
     pub(crate) has_begun: bool,
-    /// The log by which the group knows this host, if its replica runs on another.
+    /// The `StoreId` that the group has recorded for this host, if the replica runs on a different log.
     pub(crate) lacks_log: Option<u128>,
-    /// The epoch of the map by which it last started and removed replicas. It will never act on an older one.
+    /// The epoch of the last map by which the host started and removed replicas. The host never acts on an older map.
     pub(crate) kept: u64,
 }
 
@@ -63,13 +62,13 @@ pub(crate) struct Presence {
 pub(crate) enum Head {
     Call {
         id: CallId,
-        /// The caller waits for no call to this host with a lower number.
+        /// The lowest call number for which the caller still awaits a response from this host.
         floor: u64,
         kind: Kind,
     },
     Answer {
         id: CallId,
-        /// The life that answers.
+        /// The incarnation that responds.
         life: Life,
         /// The leader of the group, as a hint for the next call.
         leader: Option<NodeId>,

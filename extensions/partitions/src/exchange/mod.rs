@@ -1,6 +1,6 @@
-//! [`Exchange`]: calls to other hosts, over a channel that may lose, repeat and reorder frames.
+//! [`Rpc`]: calls to other hosts, over a channel that may lose, duplicate and reorder frames.
 //!
-//! A call is sent again under the same id until it is answered. The host that is called sees to it that a command counts once.
+//! A call is resent with the same id until a response arrives. The receiving host deduplicates commands.
 
 pub(crate) mod ledger;
 pub(crate) mod message;
@@ -22,13 +22,13 @@ use crate::error::Error;
 use crate::exchange::message::{CallId, Head, Kind, Life, Presence};
 use crate::timer::{sleep_until, unless};
 
-/// For so many timeouts of a probe a host that was silent is asked last.
+/// Time for which an unresponsive host is tried last, in multiples of `probe_timeout`.
 const SUSPECTED_FOR_TIMEOUTS: u32 = 10;
 
 pub(crate) struct Exchange {
     clock: Arc<dyn Clock>,
     probe_timeout: Duration,
-    /// `None` once it is closed.
+    /// The transport channel; `None` after `close`.
     channel: Mutex<Option<Box<dyn Transport>>>,
     frame_bytes_max: usize,
     life: OnceLock<Life>,
@@ -39,7 +39,7 @@ pub(crate) struct Exchange {
 struct Calls {
     numbered: u64,
     waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Answer>>,
-    /// When a call to each host last ended, and the life that answered it, if one did.
+    /// For each host, the time at which the last call ended, and the incarnation that responded (`None` after a timeout).
     contacts: BTreeMap<NodeId, (Time, Option<Life>)>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Answer {
     pub(crate) outcome: Result<Bytes, Error>,
 }
 
-/// A call that waits. It ends when this is dropped.
+/// A guard that removes a call from `Calls::waiting` when it is dropped.
 struct Waiting<'a>(&'a Exchange, (NodeId, u64));
 
 impl Drop for Waiting<'_> {
@@ -72,7 +72,7 @@ impl Exchange {
         }
     }
 
-    /// `None` until the map has recorded this start. Until then it neither calls nor answers.
+    /// Returns this host's incarnation, or `None` until the map has recorded this start. Until then the host neither sends nor serves calls.
     pub(crate) fn life(&self) -> Option<Life> {
         self.life.get().copied()
     }
@@ -81,7 +81,7 @@ impl Exchange {
         self.life.get_or_init(|| life);
     }
 
-    /// Gives the channel back to the host, and ends the calls that wait.
+    /// Returns the channel to the host, and ends all pending calls.
     pub(crate) fn close(&self) {
         *self.channel() = None;
         self.calls().waiting.clear();
@@ -104,19 +104,19 @@ impl Exchange {
         self.channel().as_mut().map_or(Poll::Pending, |channel| channel.poll_arrival(cx))
     }
 
-    /// Hands an answer to its call, if that still waits.
+    /// Delivers a response to its call, if the call is still pending.
     pub(crate) fn answered(&self, from: NodeId, id: CallId, answer: Answer) {
         let mut calls = self.calls();
         if self.life() == Some(id.life)
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
             calls.contacts.insert(from, (self.clock.now(), Some(answer.life)));
-            // The caller may be going just now.
+            // The caller may have just been cancelled.
             let _ = caller.send(answer);
         }
     }
 
-    /// The life of a host that has answered a moment ago.
+    /// Returns the incarnation of `host`, if the host has responded within the last `probe_timeout`.
     pub(crate) fn recently_heard(&self, host: NodeId) -> Option<Life> {
         let (at, life) = *self.calls().contacts.get(&host)?;
         life.filter(|_| self.clock.now() < at + self.probe_timeout)
@@ -133,7 +133,7 @@ impl Exchange {
         Ok((answer.life, Presence::decode(answer.outcome?).map_err(Error::unreadable)?))
     }
 
-    /// A command that has left, and has no answer by the deadline, ends with an unknown outcome.
+    /// Sends a call and waits for its response. A command that was sent and has no response by the deadline fails with an unknown outcome.
     pub(crate) async fn call(
         &self,
         to: NodeId,
@@ -177,7 +177,7 @@ impl Exchange {
 }
 
 impl Calls {
-    /// The number of a new call, and the lowest that waits for that host.
+    /// Registers a call. Returns its number, and the lowest pending number for the same host.
     fn begin(&mut self, to: NodeId, caller: oneshot::Sender<Answer>) -> (u64, u64) {
         self.numbered += 1;
         self.waiting.insert((to, self.numbered), caller);

@@ -1,4 +1,4 @@
-//! The ledger under any order of frames, its limits, and the byte form of heads.
+//! Tests of the deduplication table under any frame order, of its limits, and of the encoding of heads.
 
 use std::collections::BTreeSet;
 

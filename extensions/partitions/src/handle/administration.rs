@@ -1,6 +1,6 @@
-//! Administration, from any host: splits, moves, and hosts that come and go.
+//! Administration from any host: splits, replica moves, and adding and removing hosts.
 //!
-//! A call records its change in the map, and then only waits. The change is completed whatever becomes of the caller and its host.
+//! A call records its change in the map, and then only waits. The change completes even if the caller is cancelled or its host fails.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::partition::Partition;
 use crate::timer::sleep;
 
 impl<S: Partition> Partitions<S> {
-    /// Waits until this host has reached the map, and every partition has begun to serve. Requests need not wait for it.
+    /// Waits until this host has synced the map, and every partition serves. Requests can be sent without waiting for this.
     ///
     /// # Errors
     /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
@@ -25,7 +25,7 @@ impl<S: Partition> Partitions<S> {
         self.wait_until("the partitions are not founded yet", Map::is_ready).await
     }
 
-    /// Waits until no split or move is under way.
+    /// Waits until no split or move is in progress.
     ///
     /// # Errors
     /// As for [`ready`](Self::ready); [`Error::Unavailable`] while the map has no leader.
@@ -34,7 +34,7 @@ impl<S: Partition> Partitions<S> {
         self.wait_until("a split or a move is under way", Map::is_settled).await
     }
 
-    /// A map with every change that was made before this call, on any host.
+    /// Returns a map that includes every change made before this call, on any host.
     ///
     /// # Errors
     /// [`Error::Unavailable`] while the map has no leader.
@@ -43,13 +43,13 @@ impl<S: Partition> Partitions<S> {
         self.site().current_map().await
     }
 
-    /// Splits the range that holds this key, so that a new partition begins with it, on the same hosts. Requests for the upper half wait
-    /// while that is carried over. Nothing happens if a range begins with the key already, so the call can be repeated.
+    /// Splits the range that contains `at`, so that a new partition on the same hosts starts at `at`. Requests for the upper half wait
+    /// while it is transferred. Does nothing if a range already starts at `at`, so the call is idempotent.
     ///
     /// # Errors
-    /// [`Error::Refused`] for fixed partitions. [`Error::Unavailable`] while the range is being split at another key, or any of its hosts
-    /// does not answer within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
-    /// voters than before. Otherwise as for [`run`](Self::run).
+    /// [`Error::Refused`] for hash partitions. [`Error::Unavailable`] while the range is being split at another key, or if any of its hosts
+    /// does not respond within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
+    /// voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let (site, at) = (self.site(), at.into());
         let founders = self.founders_of_split(&at).await?;
@@ -57,8 +57,8 @@ impl<S: Partition> Partitions<S> {
         self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
     }
 
-    /// Moves a group's replica to another host, while it serves: the new one catches up and votes before the old one goes. A move that is
-    /// under way can be turned back, or to a third host, by moving its target.
+    /// Moves a group's replica to another host without downtime: the new replica catches up and becomes a voter before the old replica is
+    /// removed. To revert a move in progress or redirect it to a third host, move the replica away from its target.
     ///
     /// # Errors
     /// As for [`run`](Self::run).
@@ -71,7 +71,7 @@ impl<S: Partition> Partitions<S> {
         self.run_moves(&[Move { group: group.into(), from: from.into(), to: to.into() }]).await
     }
 
-    /// The plan for the current map. It changes nothing.
+    /// Returns the rebalancing plan for the current map, without executing it.
     ///
     /// # Errors
     /// As for [`current_map`](Self::current_map).
@@ -79,23 +79,23 @@ impl<S: Partition> Partitions<S> {
         Ok(Plan::of(&*self.current_map().await?))
     }
 
-    /// Begins all moves of a plan, or none, and waits until their groups have settled.
+    /// Starts all moves of a plan atomically, and waits until they are complete.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a move no longer fits the map. [`Error::OutcomeUnknown`] if the map may have recorded them.
-    /// [`Error::Unfinished`] if it has, and they take longer than [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
+    /// [`Error::Refused`] if a move no longer fits the map. [`Error::OutcomeUnknown`] if the map may have recorded the moves.
+    /// [`Error::Unfinished`] if the moves are recorded, but take longer than [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn run(&self, plan: &Plan) -> Result<(), Error> {
         self.run_moves(plan.moves()).await
     }
 
-    /// Records a host that was started with [`join`](crate::PartitionsBuilder::join), or ends the draining of one. It then learns the map
-    /// and routes requests; the next [`plan`](Self::plan) gives it replicas. `address` is where the transport finds it, if it has to know.
+    /// Adds a host that was started with [`join`](crate::PartitionsBuilder::join), or stops draining a host. The host then receives the map
+    /// and routes requests; the next [`plan`](Self::plan) gives it replicas. `address` is the host's address, if the transport needs it.
     ///
     /// # Errors
-    /// [`Error::Refused`] if the address is none, or another host's. After [`Error::OutcomeUnknown`] the call can be repeated.
+    /// [`Error::Refused`] if the address is invalid, or belongs to another host. After [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn add_host(&self, host: impl Into<NodeId>, address: impl AsRef<str>) -> Result<(), Error> {
         let address = self.site().exchange.check_address(address.as_ref())?;
-        // The addresses of the first hosts are not in the map, but its group has recorded them.
+        // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
         let (host, members) = (host.into(), self.site().core.status().membership);
         if let Some(other) =
             members.members().find(|other| *other != host && members.address(*other) == Some(&address))
@@ -105,8 +105,8 @@ impl<S: Partition> Partitions<S> {
         self.change(Change::AddHost { host, address }).await
     }
 
-    /// Marks a host, dead or alive, as one that is to be emptied: it takes no new replicas, and the next [`plan`](Self::plan) moves away
-    /// those that it has, and its vote on the map.
+    /// Marks a host as draining, whether it is up or down. It gets no new replicas, and the next [`plan`](Self::plan) moves its replicas
+    /// and its vote on the map to other hosts.
     ///
     /// # Errors
     /// [`Error::Refused`] if too few hosts would be left. After [`Error::OutcomeUnknown`] the call can be repeated.
@@ -114,15 +114,15 @@ impl<S: Partition> Partitions<S> {
         self.change(Change::Drain(host.into())).await
     }
 
-    /// Takes an empty host out of the map. Shut it down afterwards.
+    /// Removes an empty host from the map. Shut the host down afterwards.
     ///
     /// # Errors
-    /// [`Error::Refused`] while it has a replica, or a vote on the map. After [`Error::OutcomeUnknown`] the call can be repeated.
+    /// [`Error::Refused`] while the host has a replica, or a vote on the map. After [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn remove_host(&self, host: impl Into<NodeId>) -> Result<(), Error> {
         self.change(Change::RemoveHost(host.into())).await
     }
 
-    /// All hosts of the range that holds this key, once they answer. A call that begins no split does not wait for them.
+    /// Returns the hosts of the range that contains `at`, once all of them respond. Does not wait if no split would start.
     async fn founders_of_split(&self, at: &Key) -> Result<Vec<NodeId>, Error> {
         let site = self.site();
         let deadline = site.after(site.config.request_deadline);

@@ -1,4 +1,4 @@
-//! [`Partitions`]: the handle of one host's partitions, and the requests that it takes.
+//! [`Partitions`]: the public handle of one host's partitions, with its commands and queries.
 
 mod administration;
 
@@ -20,7 +20,7 @@ use crate::shard::request::{Order, Question, command_bytes, query_bytes};
 use crate::site::Site;
 use crate::span::Span;
 
-/// The partitions of a cluster, as one host reaches them. Cheap to clone; this host's part stops when the last clone is dropped, or at
+/// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when the last clone is dropped, or at
 /// [`shutdown`](Self::shutdown).
 pub struct Partitions<S: Partition> {
     running: Arc<Running<S>>,
@@ -55,40 +55,41 @@ impl<S: Partition> Partitions<S> {
         &self.running.router.site
     }
 
-    /// The number of this host.
+    /// Returns the id of this host.
     pub fn id(&self) -> NodeId {
         self.site().id
     }
 
-    /// The clock of this host.
+    /// Returns the clock of this host.
     pub fn clock(&self) -> Arc<dyn Clock> {
         self.site().clock.clone()
     }
 
-    /// The newest map that this host has seen. It asks nobody.
+    /// Returns the newest map that this host has seen. It may be stale.
     pub fn map(&self) -> Arc<Map> {
         self.site().latest.get()
     }
 
-    /// The partitions that this host believes it leads: for work that one host is to do for each.
+    /// Returns the spans of the partitions that this host leads, by its local view. Use it for work that one host does for each partition.
     pub fn led(&self) -> Vec<Span> {
         let map = self.map();
         let led = map.partitions().iter().filter(|partition| self.site().leads(partition.group));
         led.map(|partition| partition.span.clone()).collect()
     }
 
-    /// Has a command carried out by the partition of its keys, at most once. With a replica on this host it costs what
-    /// [`Node::propose`] does; otherwise one round trip more. Commands that are under way together take effect in any order.
+    /// Executes a command in the partition of its keys, at most once. With a local replica the cost is that of [`Node::propose`];
+    /// otherwise it is one more round trip. Concurrent commands take effect in any order.
     ///
     /// # Errors
-    /// [`Error`] says whether the command may have been carried out.
+    /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         let bytes = command_bytes(&command).map_err(Error::unreadable)?;
         drop(command);
         self.running.router.route::<Order<S::Command>>(bytes).await
     }
 
-    /// Asks the partition of a query's keys. The answer has every write to them that was answered before this call, on any host.
+    /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
+    /// call, on any host.
     ///
     /// # Errors
     /// As for [`propose`](Self::propose). A query can always be retried.
@@ -96,8 +97,8 @@ impl<S: Partition> Partitions<S> {
         self.ask(query, None, false).await
     }
 
-    /// As [`query`](Self::query), from this host's replica, or from any if it has none, as far as that has come. It needs no leader. The
-    /// answer may be of any age, and older than an earlier one.
+    /// Runs a query on the local replica, or on any replica if there is no local replica. Needs no leader. The result may be arbitrarily
+    /// stale, and older than an earlier result.
     ///
     /// # Errors
     /// As for [`query`](Self::query).
@@ -105,7 +106,7 @@ impl<S: Partition> Partitions<S> {
         self.ask(query, None, true).await
     }
 
-    /// As [`query`](Self::query), of the partition that holds this whole span. The query needs no keys.
+    /// Runs a linearizable query in the partition that contains all of `span`. The query needs no keys.
     ///
     /// # Errors
     /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
@@ -113,10 +114,10 @@ impl<S: Partition> Partitions<S> {
         self.ask(query, Some(span), false).await
     }
 
-    /// Asks the partitions that hold keys of a range, one after the other, and returns their answers in that order. `query` is given the
-    /// part of the range that each holds; with fixed partitions it is given each slot. Splits leave no key out, and ask about none twice.
+    /// Queries the partitions that overlap `range` sequentially, and returns their results in that order. `query` receives each partition's
+    /// part of the range, or each slot with hash partitions. Concurrent splits neither skip nor repeat a key.
     ///
-    /// Each answer is linearizable, but they are of different moments.
+    /// Each result is linearizable, but the results together are not a consistent snapshot.
     ///
     /// # Errors
     /// As for [`query`](Self::query).
@@ -147,11 +148,11 @@ impl<S: Partition> Partitions<S> {
         Ok(answers)
     }
 
-    /// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split under way count as
-    /// two. After [`Error::Apart`], group them again.
+    /// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split in progress count as
+    /// 2 partitions. After [`Error::Apart`], group the items again.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if this host does not reach the map in time after its start.
+    /// [`Error::Unavailable`] if this host has not synced the map in time after its start.
     pub async fn group_by_partition<T>(
         &self,
         items: impl IntoIterator<Item = T>,
@@ -171,7 +172,7 @@ impl<S: Partition> Partitions<S> {
         Ok(groups)
     }
 
-    /// Stops this host's replicas in good order. The host keeps running, and the partitions can be opened on it again.
+    /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be opened on it again.
     pub async fn shutdown(&self) {
         let site = self.site();
         join_all(self.running.abort()).await;

@@ -1,7 +1,7 @@
-//! [`Change`]: the commands of the map. Each takes place wholly or not at all.
+//! [`Change`]: the commands of the map. Each command is atomic.
 //!
-//! A report may come twice, or long after another host has made it. So each names what it is about, and changes nothing unless the map
-//! still waits for just that.
+//! A progress report may arrive twice, or long after another host has sent the same report. Each report therefore names its subject, and
+//! has no effect unless the map still waits for exactly that report.
 
 use consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
@@ -14,13 +14,13 @@ use crate::map::plan::Move;
 use crate::map::{HostEntry, Map, MapEntry, Split};
 use crate::mutation::mutated;
 
-/// The most group numbers that are given out. Those above belong to the host.
+/// Maximum number of group ids that the map allocates. Higher ids belong to the host.
 const NUMBERED_MAX: u32 = 1 << 31;
 
-/// New variants go at the end: the log holds their numbers.
+/// A command of the map. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Change {
-    /// A host has started. The first layout that the map is given counts.
+    /// A host has started. Only the first layout that the map receives takes effect.
     Started(Option<Layout>),
     AddHost {
         host: NodeId,
@@ -33,23 +33,23 @@ pub(crate) enum Change {
         at: Key,
         founders: Vec<NodeId>,
     },
-    /// Gives up a group that is still being founded, for one with other founders.
+    /// Replaces a group that is still bootstrapping by a new group with other initial members.
     Refound {
         group: GroupId,
         founders: Vec<NodeId>,
     },
-    /// Report: every founder has begun.
+    /// Report: every initial member has applied an entry.
     Founded(GroupId),
     /// Report: the group serves its keys. If they come from a split, the old group has dropped them.
     Opened(GroupId),
-    /// Report: the voters are the hosts that were chosen at this epoch.
+    /// Report: the group's voters are the hosts that the map assigned at `epoch`.
     Settled {
         group: GroupId,
         epoch: u64,
     },
 }
 
-/// Whether the map has changed.
+/// The result of a change: true if the map was modified.
 type Outcome = Result<bool, Error>;
 
 impl Map {
@@ -138,7 +138,7 @@ impl Map {
         Ok(self.hosts.remove(&host).is_some())
     }
 
-    /// So that every replica on a host that is being drained has somewhere to go.
+    /// Checks that every replica has enough hosts left without `host`.
     fn can_spare(&self, host: NodeId) -> Result<(), Error> {
         let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
         let left = self.active_hosts().filter(|other| *other != host).count();

@@ -1,4 +1,4 @@
-//! [`Layout`]: the partitions and hosts that a new cluster begins with.
+//! [`Layout`]: the initial partitions and hosts of a cluster.
 
 use consensus_api::{Membership, NodeId, OptionError};
 use serde::{Deserialize, Serialize};
@@ -7,14 +7,14 @@ use crate::key::{Key, KeyRange};
 use crate::map::Map;
 use crate::span::Span;
 
-/// The map has at least so many voters, if there are as many hosts: all partitions depend on it.
+/// Minimum number of voters of the map, if there are enough hosts. All partitions depend on the map.
 const MAP_VOTERS_MIN: usize = 3;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Scheme {
-    /// So many fixed partitions.
+    /// Hash partitioning, with the number of partitions.
     Hash(u32),
-    /// Ranges, cut at these keys.
+    /// Range partitioning, with the initial boundaries.
     Range(Vec<Key>),
 }
 
@@ -52,7 +52,7 @@ impl Layout {
         }
     }
 
-    /// The hosts that vote on the map. The others learn it.
+    /// Returns the hosts that vote on the map. The other hosts are learners.
     pub(crate) fn map_voters(&self) -> &[NodeId] {
         &self.hosts[..self.copies.max(MAP_VOTERS_MIN).min(self.hosts.len())]
     }
@@ -68,13 +68,13 @@ impl Layout {
         }
     }
 
-    /// The hosts of the partition at this position. They take turns, so that no host has two replicas more than another.
+    /// Returns the hosts of the partition at `position`. Assigned round-robin, so replica counts differ by at most 1 between hosts.
     pub(super) fn hosts_of(&self, position: usize) -> Vec<NodeId> {
         let first = (position * self.copies).checked_rem(self.hosts.len()).unwrap_or_default();
         self.hosts.iter().copied().cycle().skip(first).take(self.copies).collect()
     }
 
-    /// Whether a map may have begun with this scheme. Ranges split later, so only their kind is compared.
+    /// Returns true if `map` may have been created with this scheme. Ranges split later, so their boundaries are not compared.
     pub(crate) fn fits(&self, map: &Map) -> bool {
         match (&self.scheme, map.partitions.first().map(|first| &first.span)) {
             (Scheme::Hash(given), Some(Span::Slot { count, .. })) => given == count,

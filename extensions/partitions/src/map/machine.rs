@@ -1,4 +1,4 @@
-//! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], where it shows the map to the rest of its host.
+//! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], through which it publishes the map on its host.
 
 use std::io::Read;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 
-/// The newest map that a host has seen. No `watch`, which wakes those who wait in an order that a simulation cannot repeat.
+/// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an order that a simulation cannot reproduce.
 #[derive(Default)]
 pub(crate) struct LatestMap {
     map: RwLock<Arc<Map>>,
@@ -23,7 +23,7 @@ impl LatestMap {
         self.map.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes a committed map, if it is newer.
+    /// Publishes a committed map, if it is newer than the current map.
     pub(crate) fn offer(&self, map: Arc<Map>) {
         let mut latest = self.map.write().unwrap_or_else(PoisonError::into_inner);
         if map.epoch() > latest.epoch() {
@@ -33,13 +33,13 @@ impl LatestMap {
         }
     }
 
-    /// Puts back an older map, as if no newer one had arrived.
+    /// Restores an older map, as if no newer map had arrived.
     #[cfg(test)]
     pub(crate) fn rewind(&self, map: Arc<Map>) {
         *self.map.write().unwrap_or_else(PoisonError::into_inner) = map;
     }
 
-    /// Ready after any change that follows this call, however late it is polled.
+    /// Returns a future that completes after any change that follows this call, however late it is first polled.
     pub(crate) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
@@ -69,7 +69,7 @@ impl StateMachine for MapMachine {
         Arc::make_mut(&mut self.map).apply(change)
     }
 
-    /// The map is copied once for an entry. It is shown before any answer leaves, so that who has an answer finds its change in it.
+    /// Copies the map once per entry. Publishes it before any response is sent, so that a caller finds its change in the published map.
     fn apply_batch(
         &mut self,
         changes: impl Iterator<Item = Result<(ApplyContext, Change), Failure>>,

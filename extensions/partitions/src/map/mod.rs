@@ -1,4 +1,4 @@
-//! [`Map`]: which group holds which keys, and which hosts hold which group. It is the state of group 0.
+//! [`Map`]: the keys and hosts of each group. It is the state of group 0.
 
 pub(crate) mod change;
 pub(crate) mod layout;
@@ -18,19 +18,19 @@ use crate::key::Key;
 use crate::map::placement::{Placement, Stage};
 use crate::span::{Span, slot_of};
 
-/// The map of partitions at one moment. *Patterns of Distributed Systems*, "Consistent Core".
+/// A version of the partition map. *Patterns of Distributed Systems*, "Consistent Core".
 ///
-/// Every key has one partition in it, or none before the first host has started. It may be out of date: the log of a partition's own group
-/// decides which keys that serves.
+/// Every key has exactly one partition in the map; the map is empty until the first host has started. A map may be stale: only a
+/// group's own log determines which keys the group serves.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Map {
     epoch: u64,
     hosts: BTreeMap<NodeId, HostEntry>,
-    /// In the order of their ranges or slots.
+    /// The partitions, sorted by range or slot.
     partitions: Vec<MapEntry>,
-    /// The groups of the partitions, those that splits are founding, and the map's own.
+    /// The groups of the partitions, the new groups of splits in progress, and the map's own group.
     groups: BTreeMap<GroupId, Placement>,
-    /// How many group numbers were given out. None is used twice.
+    /// Number of group ids allocated so far. An id is never reused.
     numbered: u32,
 }
 
@@ -38,89 +38,89 @@ pub struct Map {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MapEntry {
-    /// Its keys.
+    /// The keys of the partition.
     pub span: Span,
-    /// The group that holds them.
+    /// The group that holds the keys.
     pub group: GroupId,
-    /// The split that is under way.
+    /// The split in progress, if any.
     pub split: Option<Split>,
 }
 
 impl MapEntry {
-    /// The group that holds one of its keys once the split under way, if any, is over. Keys for which that is the same can be in one command
+    /// Returns the group that holds `key` after the split in progress, if any, completes. Keys with the same result can share a command
     /// throughout the split.
     pub fn group_after_split(&self, key: &[u8]) -> GroupId {
         self.split.as_ref().filter(|split| key >= split.at.as_ref()).map_or(self.group, |split| split.group)
     }
 }
 
-/// A split that is under way.
+/// A split in progress.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Split {
     /// The lowest key of the upper half.
     pub at: Key,
-    /// The group that is to hold the upper half.
+    /// The new group for the upper half.
     pub group: GroupId,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 struct HostEntry {
-    /// Empty for the first hosts, whose transports know each other.
+    /// Empty for the initial hosts, whose transports are configured with each other's addresses.
     address: String,
     is_draining: bool,
 }
 
 impl Map {
-    /// The most partitions.
+    /// Maximum number of partitions.
     pub const PARTITIONS_MAX: usize = 16_384;
-    /// The longest key at which a range is cut, in bytes. Other keys have no such limit.
+    /// Maximum length of a range boundary, in bytes. Other keys have no such limit.
     pub const CUT_BYTES_MAX: usize = 1024;
-    /// The lowest group number of a partition. The numbers from 1 up to it are free for other groups of the same hosts.
+    /// The lowest group id of a partition. The ids from 1 to below this id are free for other groups on the same hosts.
     pub const FIRST_GROUP: GroupId = GroupId(1_000_000);
 
-    /// Rises with each change. Maps of the same epoch are equal on all hosts.
+    /// Returns the epoch, which increases with each change. Maps with the same epoch are equal on all hosts.
     pub const fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// The partitions, in the order of their ranges or slots.
+    /// Returns the partitions, sorted by range or slot.
     pub fn partitions(&self) -> &[MapEntry] {
         &self.partitions
     }
 
-    /// The partition of a key.
+    /// Returns the partition of `key`.
     pub fn partition_of(&self, key: &[u8]) -> Option<&MapEntry> {
         self.partitions.get(self.position_of(key)?)
     }
 
-    /// The group that holds a key.
+    /// Returns the group that holds `key`.
     pub fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         self.partition_of(key).map(|partition| partition.group)
     }
 
-    /// Where the replicas of a group are. For group 0: which hosts vote on the map.
+    /// Returns the hosts of a group's replicas. For group 0, these are the voters of the map.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         self.groups.get(&group)
     }
 
-    /// All hosts, in the order of their numbers.
+    /// Returns all hosts, sorted by id.
     pub fn hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.hosts.keys().copied()
     }
 
-    /// Whether the host is to give up its replicas, and takes no new ones.
+    /// Returns true if the host is draining: its replicas are to be moved away, and it gets no new replicas.
     pub fn is_draining(&self, host: NodeId) -> bool {
         self.hosts.get(&host).is_some_and(|host| host.is_draining)
     }
 
-    /// Whether there are partitions, and each has begun to serve.
+    /// Returns true if there are partitions, and all of them serve.
     pub fn is_ready(&self) -> bool {
         let serves = |entry: &MapEntry| self.stage(entry.group) == Some(Stage::Serving);
         !self.partitions.is_empty() && self.partitions.iter().all(serves)
     }
 
-    /// Whether it is ready, and no split or move is under way.
+    /// Returns true if the map is ready, and no split or move is in progress.
     pub fn is_settled(&self) -> bool {
         self.is_ready()
             && self.groups.values().all(|group| group.stage == Stage::Serving && group.is_settled())
@@ -138,7 +138,7 @@ impl Map {
         self.hosts.get(&host).map_or("", |host| &host.address)
     }
 
-    /// Whether the map has given out this number, though it may have given up the group since.
+    /// Returns true if the map has allocated this group id, even if it has since abandoned the group.
     pub(crate) fn has_numbered(&self, group: GroupId) -> bool {
         group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < self.numbered)
     }
@@ -147,7 +147,7 @@ impl Map {
         self.partitions.iter().find(|partition| partition.group == group)
     }
 
-    /// The partition in which a span begins.
+    /// Returns the partition in which `span` starts.
     pub(crate) fn partition_at(&self, span: &Span) -> Option<&MapEntry> {
         match span {
             Span::Range(range) => self.partition_of(range.start.as_ref()),
@@ -155,7 +155,7 @@ impl Map {
         }
     }
 
-    /// Whether a range begins with this key.
+    /// Returns true if a range starts at `at`.
     pub(crate) fn is_cut_at(&self, at: &Key) -> bool {
         let range = self.partition_of(at.as_ref()).and_then(|partition| partition.span.range());
         range.is_some_and(|range| range.start == *at)
@@ -170,13 +170,13 @@ impl Map {
         self.partitions.partition_point(begins_by).checked_sub(1)
     }
 
-    /// The hosts that take replicas.
+    /// Returns the hosts that are not draining.
     fn active_hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.hosts().filter(|host| !self.is_draining(*host))
     }
 }
 
-/// A line for the map's own group, and one for each partition.
+/// Prints a line for the map's own group, and a line for each partition.
 impl fmt::Display for Map {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}", self.epoch)?;

@@ -1,26 +1,26 @@
-//! [`Placement`]: the hosts of one group's replicas, and how far the group is.
+//! [`Placement`]: the hosts of one group's replicas, and the group's lifecycle stage.
 
 use std::fmt;
 
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// How far a group is. It only goes forward.
+/// The lifecycle stage of a group. It only moves forward.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// Its founders are to begin it. It holds nothing, so it may still be given up for another.
+    /// The initial members are bootstrapping the group. It holds no data, so it may still be replaced by another group.
     Founding,
-    /// Every founder has its first entry on disk. It is being given its keys, and is never given up.
+    /// Every initial member has its first entry on disk. The group is receiving its keys, and is never abandoned.
     Opening,
-    /// It serves its keys.
+    /// The group serves its keys.
     Serving,
 }
 
-/// The hosts of one group's replicas: where they are to be, and which are still on their way in or out.
+/// The hosts of one group's replicas: the target hosts, and the hosts that are still joining or leaving.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Placement {
     pub(crate) stage: Stage,
-    /// The map's epoch at the last change of `hosts`. A report about an earlier one does not count.
+    /// The map's epoch at the last change of `hosts`. Reports for an earlier epoch are ignored.
     pub(crate) epoch: u64,
     hosts: Vec<NodeId>,
     joining: Vec<NodeId>,
@@ -28,7 +28,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// A group that those of `hosts` begin that are among `founders`. The others join afterwards.
+    /// Returns the placement of a new group. The `hosts` that are in `initial_members` bootstrap it; the others join afterwards.
     pub(super) fn new(hosts: &[NodeId], founders: &[NodeId], epoch: u64) -> Self {
         let mut hosts = hosts.to_vec();
         hosts.sort_unstable();
@@ -36,27 +36,27 @@ impl Placement {
         Self { stage: Stage::Founding, epoch, hosts, joining, leaving: Vec::new() }
     }
 
-    /// The hosts whose replicas are to vote, in the order of their numbers.
+    /// Returns the target voters, sorted by id.
     pub fn hosts(&self) -> &[NodeId] {
         &self.hosts
     }
 
-    /// Those of [`hosts`](Self::hosts) that may not vote yet.
+    /// Returns the [`hosts`](Self::hosts) that may not be voters yet.
     pub fn joining(&self) -> &[NodeId] {
         &self.joining
     }
 
-    /// Other hosts, which keep their replicas until the group has removed them.
+    /// Returns the former hosts, which keep their replicas until the group has removed them.
     pub fn leaving(&self) -> &[NodeId] {
         &self.leaving
     }
 
-    /// Whether no move is under way.
+    /// Returns true if no move is in progress.
     pub fn is_settled(&self) -> bool {
         self.joining.is_empty() && self.leaving.is_empty()
     }
 
-    /// All hosts that run a replica.
+    /// Returns all hosts that run a replica.
     pub(crate) fn replicas(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.hosts.iter().chain(&self.leaving).copied()
     }
@@ -65,22 +65,22 @@ impl Placement {
         self.replicas().any(|other| other == host)
     }
 
-    /// Whether the host's replica votes, and is to stay.
+    /// Returns true if the host's replica is a voter and is not leaving.
     pub(crate) fn is_settled_on(&self, host: NodeId) -> bool {
         self.hosts.contains(&host) && !self.joining.contains(&host)
     }
 
-    /// The initial members, while the group is being founded.
+    /// Returns the initial members. Meaningful only while the group is bootstrapping.
     pub(crate) fn founders(&self) -> Vec<NodeId> {
         self.hosts.iter().copied().filter(|host| self.is_settled_on(*host)).collect()
     }
 
-    /// Whether these are enough to found a group in its place. Fewer could be cut off from the others, with nobody to add these.
+    /// Returns true if `initial_members` are a majority of the hosts. A minority could be partitioned from the rest, and then unable to add them.
     pub(crate) fn is_majority(&self, founders: &[NodeId]) -> bool {
         2 * self.hosts.iter().filter(|host| founders.contains(host)).count() > self.hosts.len()
     }
 
-    /// Replaces one of the hosts by another host, also while an earlier move is under way.
+    /// Replaces the host `from` by the host `to`. An earlier move may still be in progress.
     pub(super) fn replace(&mut self, from: NodeId, to: NodeId, epoch: u64) {
         let swap = |hosts: &mut Vec<NodeId>, out: NodeId, instead: NodeId| {
             hosts.retain(|host| *host != out);

@@ -1,4 +1,4 @@
-//! [`Plan`]: the moves that empty the hosts that are being drained, and even out the others. A pure function of the map.
+//! [`Plan`]: the moves that empty draining hosts and rebalance the other hosts. A pure function of the map.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,35 +10,35 @@ use serde::{Deserialize, Serialize};
 use crate::map::Map;
 use crate::map::placement::Stage;
 
-/// One replica goes to another host. For group 0: a vote on the map does.
+/// A move of one replica to another host. For group 0, a move of a vote on the map.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Move {
-    /// Its group.
+    /// The group of the replica.
     pub group: GroupId,
-    /// The host that has it.
+    /// The source host.
     pub from: NodeId,
-    /// The host that is to have it.
+    /// The target host.
     pub to: NodeId,
 }
 
-/// Moves after which no host that is being drained has a replica, and no other has two more than another. It counts replicas, not their
-/// size or load. `Display` shows it to an operator; nothing happens until it is [run](crate::Partitions::run).
+/// A rebalancing plan. After its moves, draining hosts have no replicas, and the replica counts of the other hosts differ by at most 1.
+/// It ignores the size and load of replicas. `Display` prints it for an operator; nothing happens until it is [run](crate::Partitions::run).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     moves: Vec<Move>,
-    /// How many replicas of partitions each host has before and after.
+    /// Number of partition replicas on each host, before and after the moves.
     loads: BTreeMap<NodeId, (usize, usize)>,
 }
 
 impl Plan {
-    /// The plan for this map. Moves that are under way count as done; groups that are still being founded stay where they are.
+    /// Computes the plan for `map`. Moves in progress count as complete; groups that are still bootstrapping are not moved.
     pub fn of(map: &Map) -> Self {
         let mut draft = Draft::of(map);
         let before = draft.held.clone();
         draft.drain();
         while draft.even_out() {}
         let mut moves: Vec<Move> = votes_to_move(map).collect();
-        // From the difference, so that a replica that the draft has moved twice travels once.
+        // Derive the moves from the difference, so that a replica that the draft moved twice is moved once.
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             let gone = placement.hosts().iter().copied().filter(|host| !draft.holds(*host, group));
             let new =
@@ -49,7 +49,7 @@ impl Plan {
         Self { moves, loads }
     }
 
-    /// The moves, in the order of their groups. None if all is even.
+    /// Returns the moves, sorted by group. Empty if the hosts are balanced.
     pub fn moves(&self) -> &[Move] {
         &self.moves
     }
@@ -62,7 +62,7 @@ fn votes_to_move(map: &Map) -> impl Iterator<Item = Move> {
     drained.zip(others).map(|(from, to)| Move { group: GroupId::ZERO, from, to })
 }
 
-/// The groups that each host is to hold.
+/// The working assignment of groups to hosts while a plan is computed.
 struct Draft<'a> {
     map: &'a Map,
     held: BTreeMap<NodeId, BTreeSet<GroupId>>,
@@ -109,7 +109,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Moves one replica from a host with many to the one with the fewest. The sum of the squared loads falls each time, so this ends.
+    /// Moves one replica from a more loaded host to the least loaded host. Each move lowers the sum of squared loads, so repetition terminates.
     fn even_out(&mut self) -> bool {
         let mut hosts: Vec<NodeId> = self.map.active_hosts().collect();
         hosts.sort_by_key(|host| Reverse(self.load(*host)));

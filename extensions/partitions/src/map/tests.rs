@@ -1,4 +1,4 @@
-//! The map under any order of changes, late and repeated reports included; and the plan for any map.
+//! Tests of the map under any order of changes, including late and duplicate reports, and of the plan for any map.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ fn serving(scheme: Scheme, count: u64, copies: usize) -> Map {
     map
 }
 
-/// Makes all reports that the map waits for.
+/// Applies all reports that the map waits for.
 fn complete(map: &mut Map) {
     for (group, Placement { epoch, .. }) in map.groups.clone() {
         for report in [Change::Founded(group), Change::Opened(group), Change::Settled { group, epoch }] {
@@ -58,7 +58,7 @@ fn any_change(map: &Map, dice: &mut Prng) -> Change {
     }
 }
 
-/// What a change has done that none may.
+/// Returns the invariant that a change has violated, if any.
 fn breach(old: &Map, new: &Map, change: &Change, outcome: &Result<(), Error>) -> Option<&'static str> {
     let named =
         new.partitions.iter().flat_map(|it| it.split.iter().map(|split| split.group).chain([it.group]));

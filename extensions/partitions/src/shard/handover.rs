@@ -1,4 +1,5 @@
-//! [`Step`]: the commands by which a group gets its keys, or hands some over. Each may come twice, late, and from several hosts at once.
+//! [`Step`]: the commands by which a group receives its keys, or transfers some to another group. Each command may arrive twice, late,
+//! and from several hosts concurrently.
 
 use bytes::{Buf, Bytes};
 use consensus_api::{Failure, GroupId, Snapshot};
@@ -10,20 +11,20 @@ use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::span::Span;
 
-/// New variants go at the end: the log holds their numbers.
+/// An internal command of a shard. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
-    /// Changes nothing. Once it is committed, so is all before it.
+    /// A no-op barrier. Once it is committed, so are all earlier entries.
     Mark,
-    /// One of the first partitions begins to serve, empty.
+    /// Makes an initial partition serve its span, with an empty state.
     Open(Span),
-    /// The keys from `at` on are no longer served here. Their state is kept for the group `to`.
+    /// Stops serving the keys at or above `at`, and keeps their state for the group `to`.
     Seal { at: Key, to: GroupId },
-    /// A piece of a sealed half, for its new group. With the last one that begins to serve.
+    /// Delivers a chunk of a sealed half to its new group. The group starts to serve with the last chunk.
     Take { parcel: Parcel, offset: u64, bytes: Bytes },
-    /// This group has taken the half over, so it is dropped here.
+    /// Drops the sealed half, because the named group has received it.
     Release(GroupId),
-    /// Changes nothing, and is refused until the members have agreed on this version of the user's state machine.
+    /// A no-op that is rejected until the members have agreed on this version of the user's state machine.
     Require(u32),
 }
 
@@ -37,11 +38,11 @@ impl Step {
     }
 }
 
-/// Names the bytes of a sealed half. Two replicas may write the same state as different bytes, and their pieces must not mix.
+/// The identity of one encoding of a sealed half. Replicas may encode the same state differently, and their chunks must not be mixed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Parcel {
     span: Span,
-    /// The version of the user's state machine in whose format they are.
+    /// The version of the user's state machine that determines the format of the bytes.
     version: u32,
     len: u64,
     checksum: u32,
@@ -53,19 +54,19 @@ impl Parcel {
     }
 }
 
-/// The answer to a [`Step`].
+/// The response to a [`Step`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// Nothing is left to do. After `Seal`: the half was released, too.
+    /// The step is complete. In response to `Seal`: the half was also released.
     Done,
-    /// The half waits to be taken over.
+    /// The half is sealed, and awaits its transfer.
     Sealed,
-    /// The next piece begins at this offset.
+    /// The next chunk must start at this offset.
     Wants(u64),
     Refused(String),
 }
 
-/// The first pieces of a parcel.
+/// The chunks of a sealed half that the new group has received so far.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Incoming {
     parcel: Parcel,
@@ -89,7 +90,7 @@ impl<S: Partition> Shard<S> {
         let Some(span) = &self.span else { return Progress::Refused("the group has not opened".to_owned()) };
         match (span.cut(at), &self.outgoing) {
             (_, Some((group, _))) if *group == to => Progress::Sealed,
-            // A range only shrinks, so this split is over.
+            // A range only shrinks, so this split is already complete.
             (None, _) => Progress::Done,
             (Some(_), Some((group, _))) => Progress::Refused(format!("a half waits for group {group}")),
             (Some((lower, _)), None) => {
@@ -103,7 +104,7 @@ impl<S: Partition> Shard<S> {
         }
     }
 
-    /// The snapshot of the half that waits for this group, and the version of its format.
+    /// Returns the format version and the snapshot of the half that is sealed for `group`.
     pub(crate) fn sealed_for(&self, group: GroupId) -> Result<Option<(u32, Bytes)>, Failure> {
         let Some((_, half)) = self.outgoing.as_ref().filter(|(to, _)| *to == group) else { return Ok(None) };
         let mut bytes = Vec::new();
@@ -129,7 +130,8 @@ impl<S: Partition> Shard<S> {
         whole.map_or(Ok(Progress::Wants(held)), |whole| self.open_with(whole))
     }
 
-    /// A restore that fails may succeed on another replica, so it stops this one: an answer would let the two differ.
+    /// Restores the state from a complete half. A failed restore stops this replica: it may succeed on another replica, so an error
+    /// response would let the replicas diverge.
     fn open_with(&mut self, Incoming { parcel, pieces, .. }: Incoming) -> Result<Progress, Failure> {
         let bytes = pieces.concat();
         drop(pieces);

@@ -1,7 +1,7 @@
-//! [`Shard`]: the state machine of a partition's group. It holds the user's, and decides by its own log which keys that is asked about.
+//! [`Shard`]: the state machine of a partition's group. It wraps the user's state machine, and decides by its own log which keys to serve.
 //!
-//! A key is served by one group at most, whatever any map says: a group gets keys only when it opens, a new one opens only with what an
-//! old one has sealed, and sealed keys are never served by the old one again.
+//! At most one group serves a key, whatever any map says. A group gets keys only when it opens, a new group opens only with a half that
+//! an old group has sealed, and the old group never serves sealed keys again.
 
 pub(crate) mod handover;
 pub(crate) mod request;
@@ -21,16 +21,16 @@ use crate::shard::request::{Content, Order, Question, Reply};
 use crate::shard::snapshot::ShardSnapshot;
 use crate::span::Span;
 
-/// Makes a state machine without keys.
+/// A function that creates an empty state machine.
 pub(crate) type Factory<S> = Arc<dyn Fn() -> S + Send + Sync>;
 
 pub(crate) struct Shard<S> {
-    /// The keys that it serves; `None` until it opens.
+    /// The keys that the shard serves; `None` until it opens.
     span: Option<Span>,
     state: S,
-    /// The half that it has sealed, until this group has taken it over.
+    /// The sealed half and its new group, until that group has received it.
     outgoing: Option<(GroupId, S)>,
-    /// What it has of the half that it is to open with.
+    /// The received part of the half with which the shard will open.
     incoming: Option<Incoming>,
     /// The version of the user's state machine that the members have agreed on.
     version: u32,
@@ -62,7 +62,7 @@ impl<S: Partition> StateMachine for Shard<S> {
     type Response = Reply<S::Response>;
     type Snapshot = ShardSnapshot<S::Snapshot>;
 
-    /// The node calls [`try_apply`](Self::try_apply) instead.
+    /// Not used by the node, which calls [`try_apply`](Self::try_apply).
     fn apply(&mut self, at: ApplyContext, order: Self::Command) -> Self::Response {
         self.try_apply(at, order).unwrap_or_else(|failure| Reply::Step(Progress::Refused(failure.0)))
     }
@@ -97,7 +97,7 @@ impl<S: Partition> StateMachine for Shard<S> {
         snapshot::proofread::<S>(version, from)
     }
 
-    /// The half of a split is written and restored in one go, whatever its size.
+    /// Returns true during a split, because the half is written and restored in a single call, whatever its size.
     fn may_block(&self) -> bool {
         self.outgoing.is_some() || self.incoming.is_some() || self.state.may_block()
     }

@@ -1,4 +1,4 @@
-//! What a [`Shard`] is asked, and what it answers. The user's part keeps its own byte form, behind a short header.
+//! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a short header.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{Index, Payload, PayloadError, PayloadSchema};
@@ -19,10 +19,10 @@ const ELSEWHERE: u8 = 2;
 pub(crate) trait Request<S: Partition>: Payload {
     type Output: Payload;
 
-    /// Whether it must not be carried out twice.
+    /// True if the request must not be executed twice.
     const IS_COMMAND: bool;
 
-    /// The partition of its first key; `None` if it has no key.
+    /// Returns the partition of the request's first key, or `None` if it has no key.
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry>;
 
     fn is_within(&self, span: &Span) -> bool;
@@ -35,7 +35,7 @@ pub(crate) trait Request<S: Partition>: Payload {
     ) -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
 }
 
-/// The command of a shard, with its bytes: it is encoded once, however often it is routed.
+/// A command of a shard with its encoding, so that it is encoded only once, however often it is routed.
 pub(crate) struct Order<C> {
     bytes: Bytes,
     pub(super) content: Content<C>,
@@ -54,7 +54,7 @@ pub(crate) fn step_bytes(step: &Step) -> Result<Bytes, PayloadError> {
     behind(&[STEP], step)
 }
 
-/// With a span, the query is about all of that and not about its keys.
+/// Encodes a query. With a `span`, the query is routed by that span instead of its keys.
 pub(crate) fn query_bytes(
     query: &impl Payload,
     span: Option<&Span>,
@@ -64,7 +64,7 @@ pub(crate) fn query_bytes(
 }
 
 pub(crate) fn behind(header: &[u8], value: &impl Payload) -> Result<Bytes, PayloadError> {
-    // Most fit, and then are allocated once.
+    // Most values fit, and then need a single allocation.
     let mut bytes = BytesMut::with_capacity(256);
     bytes.put_slice(header);
     value.encode(&mut bytes)?;
@@ -90,7 +90,7 @@ impl<C: Payload> Payload for Order<C> {
         Ok(Self { bytes, content })
     }
 
-    /// It was decoded from them, so they need no check.
+    /// Returns the stored bytes without a round-trip check, because the command was decoded from them.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
         Ok(self.bytes)
     }
@@ -123,7 +123,7 @@ impl<S: Partition> Request<S> for Order<S::Command> {
     }
 }
 
-/// A query, and how it is to be answered.
+/// A user's query with its consistency level and optional span.
 pub(crate) struct Question<Q> {
     is_stale: bool,
     span: Option<Span>,
@@ -180,7 +180,7 @@ impl<S: Partition> Request<S> for Question<S::Query> {
 pub(crate) enum Reply<T> {
     Done(T),
     Step(Progress),
-    /// The group does not serve all of these keys, and has done nothing.
+    /// The group does not serve all keys of the request. The request had no effect.
     Elsewhere,
 }
 

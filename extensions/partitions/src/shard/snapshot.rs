@@ -1,8 +1,8 @@
 //! The snapshot of a [`Shard`].
 //!
 //! ```text
-//!  0                                                        a group that has been given nothing
-//!  1  length u64, header  [length u64, the sealed half]     any other; the half is there if the header names its group
+//!  0                                                        a group that has received nothing
+//!  1  length u64, header  [length u64, the sealed half]     any other group; the half is present if the header names its group
 //!  then, up to the end, the snapshot of the user's state
 //! ```
 
@@ -17,7 +17,7 @@ use crate::shard::Shard;
 use crate::shard::handover::Incoming;
 use crate::span::Span;
 
-/// A node takes a snapshot of zeros for no state, and spares a new group from writing it.
+/// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group need not write it.
 const BLANK: u8 = 0;
 const FORMAT: u8 = 1;
 

@@ -1,4 +1,4 @@
-//! Two shards and a split between them, with steps that come twice, late and mixed; and their byte forms.
+//! Tests of a split between 2 shards with duplicate, late and interleaved steps, and of the shard's encodings.
 
 use bytes::Bytes;
 use consensus_api::{Index, LogTime, Payload, Prng, Snapshot};
@@ -49,7 +49,7 @@ fn restored(shard: &Shard<Table>) -> Shard<Table> {
     other
 }
 
-/// It had `a`, `m` and `z`, and has sealed all from `m` on.
+/// Returns a shard that held `a`, `m` and `z`, and has sealed the keys from `m` on.
 fn sealed() -> Shard<Table> {
     let mut shard = empty();
     assert_eq!(append(&mut shard, &["a"], 0), Reply::Elsewhere, "it has not opened");
@@ -93,7 +93,7 @@ fn pieces(bytes: &Bytes, len: usize) -> Vec<Step> {
 #[test]
 fn the_heir_opens_with_the_half_whatever_pieces_come_in_whatever_order() {
     let (_, bytes) = sealed().sealed_for(HEIR).unwrap().unwrap();
-    // The same state as a hash map might write it.
+    // The same state in another order, as a hash map might encode it.
     let reordered = Bytes::from([&bytes[..1], &bytes[5..], &bytes[1..5]].concat());
     let all = [pieces(&bytes, 2), pieces(&bytes, 5), pieces(&reordered, 3)].concat();
     for seed in 0..50 {

@@ -1,4 +1,5 @@
-//! New groups. One begins only when all its founders have met, so it is given no keys before each of them has its first entry.
+//! Bootstrap of new groups. A group starts only once all its initial members have reached each other, so it gets no keys until each of
+//! them has the first entry.
 
 use consensus_api::{GroupId, NodeId};
 use futures::future::join_all;
@@ -12,7 +13,8 @@ use crate::shard::handover::Step;
 use crate::site::Site;
 use crate::steward::take_step;
 
-/// A founder that has not begun needs an answer from every other. If one of those then died, the group would have lost two.
+/// Reports the bootstrap as complete once every initial member has applied an entry. A member without an entry needs a response from
+/// every other member, so the failure of another member would cost the group 2 members.
 pub(super) async fn report<S: Partition>(site: &Site<S>, group: GroupId) -> Result<(), Error> {
     let map = site.latest.get();
     let Some(placement) = map.placement(group) else { return Ok(()) };
@@ -42,9 +44,9 @@ pub(super) async fn replace<S: Partition>(site: &Site<S>, group: GroupId) -> Res
     site.change(Change::Refound { group, founders }).await
 }
 
-/// The new group of a split gets no keys before all its hosts vote, so founding it without a silent host gains nothing. It would also be a
-/// risk: a founded group is never given up, even if it loses its majority. The exception is a draining host, whose replica can move only
-/// after the group is founded.
+/// Fails while any of `hosts` is unreachable and not draining. The new group of a split gets no keys before all its hosts are voters, so
+/// bootstrapping without a host gains nothing. It is also a risk: a bootstrapped group is never abandoned, even if it loses its majority.
+/// A draining host is exempt, because its replica can move only after the bootstrap.
 async fn wait_for_silent_hosts<S: Partition>(
     site: &Site<S>,
     map: &Map,

@@ -1,4 +1,5 @@
-//! Moves: the members of a group become those of the map, one change at a time. New replicas vote before old ones go.
+//! Replica moves: changes a group's membership to match the map, one change at a time. New replicas become voters before old replicas
+//! are removed.
 
 use consensus_api::{GroupId, Membership, NodeId, StateMachine};
 use node::{Node, StoreRefusal};
@@ -18,12 +19,12 @@ use crate::steward::take_step;
 pub(super) enum MemberStep {
     Add(NodeId),
     Promote(NodeId),
-    /// The host goes on learning the map, without a vote.
+    /// Makes a voter of the map a learner.
     Demote(NodeId),
     Remove(NodeId),
 }
 
-/// The changes that may be made next, the most urgent first. None if the members are those of the map.
+/// Returns the possible next changes, the most urgent first. Empty if the membership matches the map.
 pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<MemberStep> {
     let Some(voters) = map.placement(group).map(Placement::hosts) else { return Vec::new() };
     let wanted: Vec<NodeId> = if group == GroupId::ZERO { map.hosts().collect() } else { voters.to_vec() };
@@ -40,7 +41,8 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
     steps
 }
 
-/// Map and members are read anew before each change, so a leader that was paused makes one late change at most. The next audit undoes it.
+/// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
+/// change, which the next audit reverts.
 pub(super) async fn align<S: Partition, M: StateMachine>(
     site: &Site<S>,
     group: GroupId,
@@ -68,7 +70,7 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
             let step = first_possible(site, &map, group, &steps).await?;
             steps.retain(|other| *other != step);
             match change(&map, group, replica, &members, step).await {
-                // A host that cannot be added, for its address perhaps, holds up no other change.
+                // A host that cannot be added, for example because of its address, must not block other changes.
                 Err(Error::Refused { .. }) if matches!(step, MemberStep::Add(_)) && !steps.is_empty() => {}
                 outcome => break outcome?,
             }
@@ -77,8 +79,8 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
     Ok(())
 }
 
-/// A member that the group refuses, because it runs on another log than it was added with. The host is asked, since late frames of a
-/// replica that is long gone are refused alike.
+/// Returns a member that the group rejects because its `StoreId` differs from the recorded id. Confirms this with the host, because late
+/// frames from a removed replica are rejected in the same way.
 async fn without_its_log<S: Partition>(
     site: &Site<S>,
     group: GroupId,
@@ -94,7 +96,7 @@ async fn without_its_log<S: Partition>(
     None
 }
 
-/// A new host answers nobody before it has learned the map, so it is added to that unasked.
+/// Returns the first step whose host is ready. A new host serves no calls before it has the map, so it is added to group 0 without a probe.
 async fn first_possible<S: Partition>(
     site: &Site<S>,
     map: &Map,
@@ -119,7 +121,8 @@ async fn first_possible<S: Partition>(
     )))
 }
 
-/// A host that lags may still run a replica from before it was moved away. It removes that log when it catches up, with the votes in it.
+/// Returns true if the host has applied the move. A lagging host may still run a replica from before an earlier move away, and removes
+/// that log, with its votes, when it catches up.
 fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
     let mut knows_the_move = map.placement(group).is_some_and(|placement| presence.kept >= placement.epoch);
     knows_the_move |= mutated("steward/old-replica-promoted");
@@ -134,7 +137,7 @@ async fn change<M: StateMachine>(
     step: MemberStep,
 ) -> Result<(), Error> {
     match step {
-        // The members of group 0 are all hosts, so it alone has to spread their addresses.
+        // All hosts are members of group 0, so only that group needs to distribute their addresses.
         MemberStep::Add(host) if group == GroupId::ZERO => {
             replica.add_learner(host, map.address(host)).await?;
         }
@@ -150,7 +153,8 @@ async fn change<M: StateMachine>(
     Ok(())
 }
 
-/// After this report hosts remove their logs. An engine may use members that are not committed yet, so an entry behind them is, first.
+/// Reports the move as complete, after which hosts remove their logs. An engine may use an uncommitted membership, so a barrier entry
+/// is committed first.
 async fn report<S: Partition, M: StateMachine>(
     site: &Site<S>,
     map: &Map,

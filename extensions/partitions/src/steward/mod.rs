@@ -1,7 +1,7 @@
-//! [`Steward`]: carries out what the map says is under way. Each step is taken by the host that leads the group it concerns.
+//! [`Reconciler`]: executes the bootstraps, splits and moves that the map records. The leader of the affected group executes each step.
 //!
-//! It remembers nothing that matters: what is to do follows from the map and from the groups' own logs. So the next leader continues after
-//! any crash, and a former leader that goes on for a while repeats steps that change nothing.
+//! The reconciler has no essential state: its work follows from the map and the groups' logs. The next leader therefore continues after
+//! any crash, and the steps that a deposed leader repeats have no effect.
 
 mod founding;
 mod members;
@@ -28,27 +28,27 @@ use crate::shard::request::{Order, Reply, step_bytes};
 use crate::site::Site;
 use crate::timer::unless;
 
-/// How often the members of all groups that are led here are compared with the map. A former leader may have changed them late, or one
-/// may have lost its log.
+/// Interval at which the membership of each locally led group is compared with the map. A deposed leader may have made a stale change,
+/// or a member may have lost its log.
 const AUDIT_EVERY: Duration = Duration::from_secs(30);
-/// Duties under way at once, beside moves and splits.
+/// Maximum number of concurrent jobs other than moves and splits.
 const SMALL_DUTIES_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Duty {
-    /// To report that this group is founded.
+    /// Report that the group is bootstrapped.
     Found(GroupId),
-    /// For the leader of the map: to replace this group if a founder is silent.
+    /// Replace the group if an initial member is unreachable. Run by the leader of the map.
     Refound(GroupId),
-    /// To open one of the first partitions.
+    /// Open an initial partition.
     Open(GroupId),
-    /// To hand the upper half of this group over.
+    /// Transfer the upper half of the group to its new group.
     Split(GroupId),
-    /// To make the members of this group those of the map.
+    /// Change the group's membership to match the map.
     Members(GroupId),
 }
 
-/// Each has a limit of its own: the keys of a sealed half are not served, so it must not wait behind moves.
+/// A class of jobs with its own concurrency limit. The keys of a sealed half are unavailable, so a split must not wait behind moves.
 #[derive(Clone, Copy)]
 enum Queue {
     Splits,
@@ -57,7 +57,7 @@ enum Queue {
 }
 
 impl Duty {
-    /// The group whose leader has it.
+    /// Returns the group whose leader runs the job.
     const fn led_by(self) -> GroupId {
         match self {
             Self::Refound(_) => GroupId::ZERO,
@@ -73,7 +73,7 @@ impl Duty {
         }
     }
 
-    /// All that the map has for the leaders of its groups.
+    /// Returns the jobs that `map` requires, for all groups.
     fn all_in(map: &Map) -> BTreeSet<Self> {
         let mut duties = BTreeSet::new();
         for (group, placement) in map.groups() {
@@ -121,11 +121,11 @@ impl fmt::Display for Duty {
 
 pub(crate) struct Steward<S: Partition> {
     router: Arc<Router<S>>,
-    /// The duties that are open, and when each may be tried next.
+    /// The pending jobs, each with the earliest time of its next attempt.
     open: BTreeMap<Duty, Time>,
     running: BTreeSet<Duty>,
     work: FuturesUnordered<BoxFuture<'static, (Duty, Result<(), Error>)>>,
-    /// What was last logged about a duty that fails.
+    /// The last logged error of each failing job.
     obstacles: BTreeMap<Duty, Error>,
 }
 
@@ -135,7 +135,7 @@ impl<S: Partition> Steward<S> {
         Self { router, open, running, work: FuturesUnordered::new(), obstacles }
     }
 
-    /// Ends when the site stops.
+    /// Runs jobs until the partitions stop.
     pub(crate) async fn run(mut self) -> Result<(), Error> {
         let site = self.router.site.clone();
         let mut map = site.known_map(Time::MAX).await?;
@@ -149,7 +149,7 @@ impl<S: Partition> Steward<S> {
                 self.review(&map, is_audit);
             }
             self.begin_due();
-            // Leaders change without notice, so open duties are looked at again and again.
+            // There is no notification of leader changes, so pending jobs are polled.
             let look_at =
                 if self.open.is_empty() { audit_at } else { site.after(site.config.probe_timeout / 8) };
             let newer = site.map_where(look_at, |newer| newer.epoch() > map.epoch());
@@ -190,13 +190,13 @@ impl<S: Partition> Steward<S> {
         self.obstacles.retain(|duty, _| self.open.contains_key(duty));
     }
 
-    /// Those that have waited longest come first, so that duties that cannot succeed keep no others out.
+    /// Starts the due jobs, longest waiting first, so that failing jobs do not starve others.
     fn begin_due(&mut self) {
         let site = &*self.router.site;
         let now = site.clock.now();
         let due = self.open.iter().filter(|(duty, due)| **due <= now && !self.running.contains(duty));
         let mut due: Vec<(Time, Duty)> = due.map(|(duty, due)| (*due, *duty)).collect();
-        // A split that was tried may have sealed its half already.
+        // A split that was attempted before has priority: it may have sealed its half.
         due.sort_unstable_by_key(|&(due, duty)| {
             (!matches!(duty, Duty::Split(_)) || due == Time::ZERO, due, duty)
         });
@@ -215,7 +215,7 @@ impl<S: Partition> Steward<S> {
         }
     }
 
-    /// Waits for a duty to end, and takes all that have, so that one review serves them.
+    /// Waits for a job to end, and then collects all ended jobs, so that one review covers them.
     async fn next_ends(&mut self) {
         let Some(first) = self.work.next().await else { return pending().await };
         self.ended(first);
@@ -236,7 +236,7 @@ impl<S: Partition> Steward<S> {
     }
 }
 
-/// Has this host's replica of a group take a step.
+/// Proposes a step through the local replica of `group`.
 async fn take_step<S: Partition>(site: &Site<S>, group: GroupId, step: Step) -> Result<Progress, Error> {
     let order = step_bytes(&step).and_then(Order::<S::Command>::decode).map_err(Error::unreadable)?;
     progress_of(site.execute(group, order).await?)

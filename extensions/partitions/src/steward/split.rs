@@ -1,4 +1,4 @@
-//! A split, once its new group is founded: seal, carry over, release, report. At every moment the half is in the log of a group.
+//! The steps of a split after its new group is bootstrapped: seal, transfer, release, report. The upper half is in a group's log at all times.
 
 use bytes::Bytes;
 use consensus_api::{GroupId, Payload};
@@ -15,24 +15,24 @@ use crate::shard::request::{Order, step_bytes};
 use crate::span::Span;
 use crate::steward::{progress_of, take_step};
 
-/// Room in a command for what goes with a piece: two keys, and some numbers.
+/// Bytes reserved in a command for the metadata of a chunk: 2 keys and some integers.
 const PIECE_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
 
 pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) -> Result<(), Error> {
     let (site, map) = (&*router.site, router.site.latest.get());
     let Some(partition) = map.partition_in(group) else { return Ok(()) };
-    // A group that is being founded may still be given up, and the half with it.
+    // A bootstrapping group may still be abandoned, which would lose the half.
     let split = partition.split.clone().filter(|split| map.stage(split.group) == Some(Stage::Opening));
     let Some(Split { at, group: heir }) = split else { return Ok(()) };
     let Some((_, upper)) = partition.span.cut(&at) else { return Ok(()) };
     let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
     let (version, span) = replica.read(|shard| (shard.version(), shard.span().cloned())).await?;
-    // The old group serves the upper half until the heir has all its voters. A half that is sealed already is unavailable, and must not wait.
+    // The old group serves the upper half until the new group has all its voters. A sealed half is unavailable, and must not wait.
     let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
     if let Some(placement) = map.placement(heir).filter(|placement| !is_sealed && !placement.is_settled()) {
         return Err(Error::unavailable(format!("group {heir} lacks a voter: it is {placement}")));
     }
-    // The upper half is still served while the heir cannot read it.
+    // Check the version before sealing, so that the upper half stays available while the new group cannot decode it.
     if version > 0 {
         send_step(router, heir, &Step::Require(version)).await?;
     }
@@ -43,7 +43,7 @@ pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) 
     site.change(Change::Opened(heir)).await
 }
 
-/// Returns `Ok` only once the heir has opened.
+/// Sends the sealed half to the new group in chunks. Returns `Ok` only once the new group has opened.
 async fn carry_over<S: Partition>(
     router: &Router<S>,
     group: GroupId,
@@ -59,7 +59,7 @@ async fn carry_over<S: Partition>(
     let parcel = Parcel::of(upper, version, &bytes);
     let room = replica.command_bytes_max().saturating_sub(PIECE_OVERHEAD_BYTES);
     let piece_bytes = site.config.piece_bytes_max.min(room).max(1);
-    // The first piece is empty: its answer says how far an earlier attempt has come.
+    // The first chunk is empty: its response gives the offset that an earlier attempt has reached.
     let (mut offset, mut piece) = (0, Bytes::new());
     while site.leads(group) {
         let step = Step::Take { parcel: parcel.clone(), offset, bytes: piece };
@@ -73,7 +73,7 @@ async fn carry_over<S: Partition>(
     Err(Error::unavailable("another host leads the group now"))
 }
 
-/// Has a group take a step, whether or not this host has a replica of it.
+/// Proposes a step to `group` through a local or remote replica.
 async fn send_step<S: Partition>(router: &Router<S>, group: GroupId, step: &Step) -> Result<Progress, Error> {
     let (site, bytes) = (&*router.site, step_bytes(step).map_err(Error::unreadable)?);
     let order = Order::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;

@@ -1,4 +1,4 @@
-//! What runs on each simulated host beside its partitions: a client, an auditor, and an operator.
+//! The tasks that run on each simulated host besides its partitions: a client, an auditor, and an operator.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::{Error, Key, KeyRange, Partitions, Span};
 
 const KEYS: u8 = 16;
 
-/// The keys are `a` to `p`.
+/// Returns the keys `a` to `p`.
 pub(crate) fn all_keys() -> impl Iterator<Item = Key> {
     (0..KEYS).map(|letter| vec![b'a' + letter].into())
 }
@@ -26,7 +26,7 @@ fn any_key(chance: &mut Random) -> Key {
     all_keys().nth(chance.below(KEYS.into()) as usize).unwrap()
 }
 
-/// One life of a host, as the tests use it.
+/// The tests' handle to one incarnation of a host.
 #[derive(Clone)]
 pub(crate) struct Actor {
     pub(crate) partitions: Partitions<Table>,
@@ -36,7 +36,7 @@ pub(crate) struct Actor {
     pub(crate) logs: Arc<dyn Logs>,
 }
 
-/// The logs of a host, whatever its engine.
+/// Access to the logs of a host with any engine.
 pub(crate) trait Logs: Send + Sync {
     fn groups(&self) -> Vec<GroupId>;
 
@@ -102,7 +102,7 @@ impl Actor {
         Ok(saw)
     }
 
-    /// A scan counts as a read of each key, so one that it leaves out shows.
+    /// Scans all keys. The scan is recorded as a read of each key, so a skipped key is detected.
     pub(crate) async fn scan(&self) -> Result<Rows, Error> {
         let invoked = self.process.stamp();
         let look = |span: &Span| Look::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
@@ -119,7 +119,7 @@ impl Actor {
         Ok(rows)
     }
 
-    /// Notes this host's map, and the spans of the groups that it has a replica of.
+    /// Records this host's map, and the spans of the groups with a local replica.
     pub(crate) async fn audit(&self) {
         let (site, map, mut spans) = (self.partitions.site(), self.partitions.map(), Vec::new());
         self.history().saw_map(map.clone());
@@ -134,13 +134,13 @@ impl Actor {
         self.history().saw_spans(&spans);
     }
 
-    /// As if the disk had lost it, votes and all.
+    /// Removes the log of `group` with its votes, as if the disk had lost it.
     pub(crate) async fn lose_log(&self, group: GroupId) {
         self.logs.remove(group).await;
         self.history().ballots.remove(&(self.process.id(), group));
     }
 
-    /// Notes a replica that is to vote, and that the others know by another log, unless a storm has taken that.
+    /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.
     pub(crate) fn audit_logs(&self) {
         let (site, map) = (self.partitions.site(), self.partitions.map());
         for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(site.id)) {
@@ -162,7 +162,7 @@ impl Actor {
         let mut chance = self.process.random("client");
         while self.goes_on_after(&mut chance, 400).await {
             let (key, other) = (any_key(&mut chance), any_key(&mut chance));
-            // The history has the outcomes.
+            // The history records the outcomes.
             match chance.below(20) {
                 0 => _ = self.scan().await,
                 1 => self.audit().await,
@@ -175,7 +175,7 @@ impl Actor {
         }
     }
 
-    /// Each host has one, and none waits for its change to end: so changes overlap, and overtake each other.
+    /// Makes random splits, moves and host changes. Every host runs an operator, and none waits for completion, so changes overlap.
     pub(crate) async fn be_operator(self, hosts: u64) {
         let (mut chance, partitions) = (self.process.random("operator"), &self.partitions);
         while self.goes_on_after(&mut chance, 8_000).await {

@@ -1,4 +1,4 @@
-//! The seeded bugs of this crate: each breaks a law in a story that keeps all laws without it.
+//! The seeded bugs of this crate. Each bug violates a property in a scripted test that passes without the bug.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +11,7 @@ use super::stories;
 use super::world::Breaches;
 use crate::mutation;
 
-/// A bug, the law that it breaks, and in which story.
+/// A bug, the property that it violates, and the script that exposes it.
 type Bug = (&'static str, Law, fn() -> Breaches);
 
 #[rustfmt::skip] // a table
@@ -31,7 +31,7 @@ const BUGS: &[Bug] = &[
     ("steward/settled-at-once", laws::ENDS, stories::last_copy::<Raft>),
 ];
 
-/// Those that the tests of the map catch.
+/// The bugs that only the tests in `map::tests` catch.
 const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
 
 #[test]

@@ -17,7 +17,7 @@ use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsBuilder, Partitions
 
 type TestHost = Host<(), Raft>;
 
-/// No deadline passes, however slow the machine is.
+/// A timeout that does not expire even on a slow machine.
 const LONG: Duration = Duration::from_secs(300);
 
 fn groups() -> NodeConfig {
@@ -38,7 +38,7 @@ fn in_memory(count: u64) -> Vec<TestHost> {
     (1..=count).map(start).collect()
 }
 
-/// A slow machine may hold an election at any time.
+/// Appends a value. Returns false if the outcome is unknown, because a slow machine may hold an election at any time.
 async fn append(partitions: &Partitions<Table>, key: &Key, value: u64) -> bool {
     match partitions.propose(Append(vec![key.clone()], value)).await {
         Ok(_) => true,
@@ -47,7 +47,7 @@ async fn append(partitions: &Partitions<Table>, key: &Key, value: u64) -> bool {
     }
 }
 
-/// Repeats a change that may be repeated, for the same reason.
+/// Retries an idempotent change, because a slow machine may hold an election at any time.
 async fn insist(change: impl AsyncFn() -> Result<(), Error>) {
     while let Err(error) = change().await {
         assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::Unavailable { .. }), "{error}");
@@ -136,7 +136,7 @@ async fn a_start_that_cannot_work_is_refused_with_its_remedy() {
     assert!(error.contains("waits to be added"), "{error}");
 }
 
-/// Starts hosts on ports of their own. The hosts 1 to 4 know each other; 5 joins, and knows the voters of the map.
+/// Starts 5 hosts on ephemeral ports. Hosts 1 to 4 know each other; host 5 joins, and knows the voters of the map.
 async fn on_sockets(folder: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>, String)> {
     let mut listeners = Vec::new();
     for id in 1..=5 {
@@ -207,7 +207,7 @@ async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
     let map = operator.current_map().await.unwrap();
     assert_eq!(map.hosts().collect::<Vec<_>>(), [2, 3, 4, 5].map(NodeId));
     assert!(map.groups().any(|(_, placement)| placement.hosts().contains(&NodeId(5))), "{map}");
-    // The last hosts have no quorum. With a request of the steward under way, one would wait for half of the long deadline.
+    // The last hosts have no quorum. A host with a reconciler request in flight would wait for half of `LONG`.
     let ended = futures::future::join_all(hosts.values().map(|(host, ..)| host.shutdown()));
     let _ = tokio::time::timeout(Duration::from_secs(5), ended).await;
 }

@@ -1,4 +1,4 @@
-//! What clients and auditors saw in a run, and the laws that it must keep.
+//! The history that clients and auditors record in a run, and the properties that it must satisfy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) enum Fate {
     Answered { at: u64, position: usize },
 }
 
-/// Its value is its place in [`History::writes`].
+/// A write. The value that it appends is its index in [`History::writes`].
 #[derive(Debug)]
 pub(crate) struct Write {
     pub(crate) keys: Vec<Key>,
@@ -43,11 +43,11 @@ pub(crate) struct History {
     pub(crate) reads: Vec<(Key, Call)>,
     maps: BTreeMap<u64, Arc<Map>>,
     pub(crate) ballots: Ballots,
-    /// The group of each replica that was started again after it had voted.
+    /// The group of each replica that was restarted after it had voted.
     pub(crate) voters_restarted: Vec<GroupId>,
-    /// The first breach of each law.
+    /// The first violation of each property.
     pub(crate) broken: BTreeMap<Law, String>,
-    /// Clients and operators are to stop.
+    /// True once clients and operators should stop.
     pub(crate) is_over: bool,
 }
 
@@ -60,7 +60,7 @@ impl History {
         self.writes.iter().filter(|write| matches!(write.fate, Fate::Answered { .. })).count()
     }
 
-    /// How many groups were seen with a replica that leaves.
+    /// Returns the number of groups that were seen with a leaving replica.
     pub(crate) fn moved_groups(&self) -> usize {
         let groups = self.maps.values().flat_map(|map| map.groups());
         let moving = groups.filter(|(_, placement)| !placement.leaving().is_empty());
@@ -75,7 +75,8 @@ impl History {
         }
     }
 
-    /// Spans that were read linearizably, younger groups first. A span only shrinks, and does so before the younger group opens.
+    /// Checks that spans do not overlap. They must have been read linearizably, newer groups first: a span only shrinks, and does so before
+    /// the newer group opens.
     pub(crate) fn saw_spans(&mut self, spans: &[(GroupId, Span)]) {
         for (at, (one, span)) in spans.iter().enumerate() {
             let overlaps = |other: &Span| match (span.range(), other.range()) {
@@ -108,7 +109,7 @@ impl History {
         }
     }
 
-    /// `rows` are all that the partitions hold at the end.
+    /// Checks that each write was applied as often as its outcome allows. `rows` is the final content of all partitions.
     pub(crate) fn check_once(&mut self, rows: &Rows) {
         let breach = (0..).zip(&self.writes).find_map(|(value, write)| {
             let row = |key| rows.get(key).map_or(&[][..], Vec::as_slice);
@@ -127,7 +128,7 @@ impl History {
     }
 }
 
-/// Whether the partitions have all keys between them, each once, in groups of their own.
+/// Returns true if the partitions cover every key exactly once, and each partition has its own group.
 pub(crate) fn tiles(map: &Map) -> bool {
     let partitions = map.partitions();
     let groups: BTreeSet<GroupId> = partitions.iter().map(|partition| partition.group).collect();

@@ -1,7 +1,7 @@
-//! Partitions in the simulator of hosts: under random faults here, and by scripts in `stories`. In `hosts` they run in real time.
+//! Tests of partitions in the host simulator: with random faults here, and with scripted faults in `scripted`. `hosts` runs in real time.
 //!
-//! These are unit tests, because here the seeded bugs can be switched on. `QUORATE_SEEDS=100` runs more seeds, `QUORATE_SEED=7` one, and
-//! `QUORATE_TELL=1` prints what happens.
+//! These are unit tests, because only unit tests can switch the seeded bugs on. `QUORATE_SEEDS=100` runs more seeds, `QUORATE_SEED=7` runs
+//! one seed, and `QUORATE_TELL=1` prints the events.
 
 mod actors;
 mod bugs;
@@ -24,7 +24,7 @@ use self::storm::{Storm, Troubles, assert_all_occur};
 use self::world::{Breaches, Cast, SECOND, Tested, World};
 use crate::{Map, Partition, Partitions};
 
-/// These, unless the environment names others.
+/// Returns the seeds given by `QUORATE_SEED` and `QUORATE_SEEDS`, or `usual` if neither is set.
 fn seeds(usual: Range<u64>) -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|number| number.parse::<u64>().unwrap());
     match (number("QUORATE_SEED"), number("QUORATE_SEEDS")) {
@@ -40,7 +40,7 @@ fn assert_lawful(what: impl std::fmt::Display, breaches: Breaches) {
     }
 }
 
-/// Five hosts with clients and operators; one joins later. Every third seed has fixed partitions.
+/// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed uses hash partitions.
 fn storm<E: Tested>(seed: u64, seconds: u32) -> (World, Troubles) {
     let slots = (seed % 3 == 2).then_some(3);
     let mut world =

@@ -1,4 +1,4 @@
-//! A split while a host is down: no key ends up in a group with fewer voters.
+//! Tests of a split while a host is down: no key may end up in a group with fewer voters.
 
 use consensus_api::NodeId;
 use quorate::{MultiPaxos, Raft};
@@ -26,7 +26,7 @@ fn without_host_3<E: Tested>(seed: u64) -> World {
     world
 }
 
-/// Host 1 fails as soon as host 3 is back. All keys must stay available.
+/// Restarts host 3 and then crashes host 1. All keys must stay available.
 fn swap_failed_host(mut world: World) -> Breaches {
     world.sim.start(3);
     world.must(3, async |actor| actor.partitions.ready().await);

@@ -1,4 +1,4 @@
-//! Faults by a script, each at the moment at which it hurts. A story returns the laws that it broke, so that `bugs` can tell it, too.
+//! Scripted faults at critical points. Each script returns the violated properties, so that `bugs` can run it too.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn keys(names: &[&str]) -> Vec<Key> {
     names.iter().map(|name| Key::from(*name)).collect()
 }
 
-/// Runs a story on both engines.
+/// Defines tests that run a script on Raft and on Multi-Paxos.
 macro_rules! told {
     ($($test:ident => $story:ident,)*) => {$(
         #[test]
@@ -52,7 +52,7 @@ told! {
     a_dead_host_is_drained_and_removed => dead_host,
 }
 
-/// The routers of a host with replicas and of one without are given back the map from before a split, and from before a move.
+/// Resets the routers of a host with replicas and a host without to the maps from before a split and before a move.
 pub(super) fn old_map<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(1, Cast::quiet(5));
     world.must(1, async |actor| actor.partitions.ready().await);
@@ -77,7 +77,7 @@ pub(super) fn old_map<E: Tested>() -> Breaches {
             Ok(actor.write(keys(&["h", "i"])).await)
         }));
     }
-    // So that every host has the same map again.
+    // A change to the map gives every host the same map again.
     world.must(1, async |actor| actor.partitions.drain(5).await);
     let breaches = world.finish();
     assert!(
@@ -87,7 +87,7 @@ pub(super) fn old_map<E: Tested>() -> Breaches {
     breaches
 }
 
-/// It misses the seal and the release, and is given the old group by a snapshot. In the end both groups need its vote.
+/// A member misses the seal and the release, and catches up with the old group by a snapshot. Finally both groups need its vote.
 pub(super) fn lagging_member<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(2, Cast::quiet(3));
     world.split_until(1, "i", Stage::Opening);
@@ -118,7 +118,7 @@ pub(super) fn idle_founder<E: Tested>() -> Breaches {
     breaches
 }
 
-/// Begins a split at `i`, and returns once the leader of the old group has sealed the half. That is its number.
+/// Starts a split at `i`, and waits until the old group's leader has sealed the half. Returns the id of that leader.
 fn until_sealed(world: &mut World) -> u64 {
     (0..4).for_each(|_| world.write_all(1));
     let (old, heir) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
@@ -149,7 +149,7 @@ pub(super) fn blackout_with_a_sealed_half<E: Tested>() -> Breaches {
     world.finish()
 }
 
-/// The old leader goes on running, with all that it was about to do.
+/// Transfers leadership during a split. The old leader keeps running, with its steps in flight.
 pub(super) fn deposed_amid_a_split<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(5, Cast::busy(3));
     let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
@@ -161,7 +161,7 @@ pub(super) fn deposed_amid_a_split<E: Tested>() -> Breaches {
     world.finish()
 }
 
-/// Host 4 has no replica. Every frame arrives again within seconds, at last when the host that had it has restarted.
+/// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no replica.
 pub(super) fn duplicates<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(6, Cast::quiet(4));
     let doubling = Weather { doubled_one_in: 1, lateness_max: 10 * SECOND, ..Weather::FAIR };
@@ -182,7 +182,7 @@ pub(super) fn duplicates<E: Tested>() -> Breaches {
     world.finish()
 }
 
-/// The host that took the command restarts before its answer gets through.
+/// Restarts the host that executed a command before its response is delivered.
 pub(super) fn lost_answer<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(7, Cast::quiet(4));
     world.write_all(4);
@@ -199,7 +199,7 @@ pub(super) fn lost_answer<E: Tested>() -> Breaches {
     breaches
 }
 
-/// No founder is left in between. Frames of the replicas that were removed arrive late.
+/// Moves the replicas so that no initial replica remains. Frames of the removed replicas arrive late.
 pub(super) fn away_and_back<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(8, Cast::busy(4));
     let group = world.group_of("a");
@@ -211,7 +211,7 @@ pub(super) fn away_and_back<E: Tested>() -> Breaches {
     world.finish()
 }
 
-/// Two of three replicas move at once.
+/// Moves 2 of 3 replicas concurrently.
 pub(super) fn last_copy<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(12, Cast::quiet(5));
     let group = world.group_of("a");
@@ -223,8 +223,8 @@ pub(super) fn last_copy<E: Tested>() -> Breaches {
     breaches
 }
 
-/// Host 4 hears nothing of the map while its replica is moved away and back. Then it learns the first of the two. It is a story of
-/// Raft, whose learners hear the leader alone.
+/// Host 4 receives no map updates while its replica is moved away and back. Then it receives only the first of the 2 moves. The script
+/// needs Raft, whose learners receive entries only from the leader.
 pub(super) fn late_map() -> Breaches {
     let mut world = World::filled::<Raft>(13, Cast::quiet(4));
     let group = world.group_of("a");
@@ -293,7 +293,7 @@ pub(super) fn turned_back<E: Tested>() -> Breaches {
     world.finish()
 }
 
-/// It voted on the map, too. Afterwards the others bear the loss of one more.
+/// Replaces a dead host that was also a voter of the map. Afterwards the cluster tolerates the loss of another host.
 pub(super) fn dead_host<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(10, Cast { first_hosts: 3, slots: Some(3), ..Cast::quiet(4) });
     world.sim.crash(1);
@@ -371,20 +371,20 @@ fn a_command_for_a_replica_on_the_same_host_sends_no_frame_of_its_own() {
         });
         world.sim.traffic().frames - before
     });
-    // A call and its answer would be 100 more.
+    // An RPC and its response for each command would add 100 frames.
     assert!(routed < plain + 25, "{routed} frames instead of {plain}");
 }
 
-/// The power fails at one of so many operations of the disk.
+/// Number of disk operations among which the point of the power loss is chosen.
 const SPLIT_OPERATIONS: u64 = 40;
 
-/// The new group has a log of its own from its first vote on, which nothing that the old group does replaces. Returns the world, the
-/// new group, and whether the split was still under way when its leader fell.
+/// Cuts the power during a split. The new group has its own log from its first vote on, and nothing that the old group does may replace
+/// that log. Returns the world, the new group, and whether the split was in progress when the old group's leader crashed.
 fn power_fails_amid_a_split<E: Tested>(seed: u64) -> (World, GroupId, bool) {
     let mut world = World::filled::<E>(seed, Cast::quiet(3));
     let stage = if seed.is_multiple_of(4) { Stage::Founding } else { Stage::Opening };
     let heir = world.split_until(1, "i", stage);
-    // One host, or all.
+    // Even seeds crash all hosts, odd seeds only the leader.
     let leader = world.leader_of(world.group_of("a"));
     for host in (1..=3).filter(|host| seed.is_multiple_of(2) || *host == leader) {
         world.sim.crash_amid_writes(host, seed * 7 % SPLIT_OPERATIONS);
@@ -399,7 +399,7 @@ fn power_fails_amid_a_split<E: Tested>(seed: u64) -> (World, GroupId, bool) {
     (world, heir, was_under_way)
 }
 
-/// All hosts fall after the new group has elected a leader, and before it has its keys.
+/// Crashes all hosts after the new group has elected a leader, and before it has its keys.
 pub(super) fn blackout_after_the_first_votes<E: Tested>() -> Breaches {
     let (mut world, _, was_under_way) = power_fails_amid_a_split::<E>(6);
     assert!(was_under_way);

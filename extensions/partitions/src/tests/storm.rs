@@ -1,7 +1,7 @@
-//! [`Storm`]: faults by chance, of machines, of single replicas, and at the moments of splits and moves. The tests of transactions include
+//! [`Nemesis`]: injects random faults into machines and single replicas, also during splits and moves. The tests of transactions include
 //! this file.
 //!
-//! Two seeds, an even one and the next, share all kinds between them. Each tries its own until they have in fact occurred.
+//! An even seed and the next seed divide all fault kinds between them. Each seed retries its kinds until they have had their effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,40 +16,40 @@ use testkit::hosts::{Fault, Health, Hindrance, Hindrances, Simulation, Task};
 use super::{Map, Partition, Partitions};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Longer than every election timeout.
+/// A duration longer than every election timeout.
 const LONG: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A seed gives up on a kind after so many attempts.
+/// Maximum number of attempts at one fault kind in a run.
 const ATTEMPTS_MAX: usize = 3;
-/// So many seeds beyond those of a test may be run for a kind that has not occurred: any change of the code moves the faults.
+/// Maximum number of extra seeds that are run while a fault kind has not occurred. Any change to the code shifts the faults.
 const SPARE_SEEDS: u64 = 12;
 
-/// A kind of fault. It has occurred only if it had the effect that is named here.
+/// A kind of fault. It counts as having occurred only if it had the effect described here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Trouble {
-    /// It strikes a machine that is well. Frames are lost, late and doubled while groups rest.
+    /// A fault of a healthy machine. Network faults count only while groups are quiescent.
     Machine(Fault),
-    /// A process stands still for longer than a timeout.
+    /// A process is paused for longer than an election timeout.
     LongPause,
-    /// The power fails while several groups have a write under way.
+    /// The power fails while several groups have a write in flight.
     AmidBatch,
     /// The power fails while a log is removed.
     AmidRemoval,
-    /// Half of the hosts take part without pulses.
+    /// Half of the hosts run without host heartbeats, and so without quiescence.
     NoPulses,
     /// A host restarts with fewer groups, and starts the others later.
     LateStart,
     /// A host restarts without the log of a group in which it votes.
     LostLog,
-    /// A replica does not take its frames.
+    /// A replica receives no frames.
     Deaf,
-    /// A replica's log hangs, and so its state machine.
+    /// A replica's log stalls, and so does its state machine.
     Stall,
-    /// A replica is moved away and back, and frames of its earlier life arrive.
+    /// A replica is moved away and back, and frames for its earlier incarnation arrive.
     Return,
-    /// A range is split while one of its members hears nothing of it.
+    /// A range is split while one of its members receives no frames.
     Lag,
-    /// A router has a map by which a partition is on other hosts than it is.
+    /// A router's map lists the wrong hosts for a partition.
     OldMap,
 }
 
@@ -64,7 +64,7 @@ fn all() -> Vec<Trouble> {
     Fault::ALL.map(Trouble::Machine).into_iter().chain(others).collect()
 }
 
-/// Runs these seeds, and further ones until each kind has occurred. A single seed is run alone, to be looked at.
+/// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone, for debugging.
 pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> Troubles) {
     let mut missing: Troubles = all().into_iter().collect();
     for seed in seeds.start..seeds.end + SPARE_SEEDS {
@@ -77,7 +77,7 @@ pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> Tr
     panic!("these faults have not occurred: {missing:?}");
 }
 
-/// What a storm has in store for the programs of the hosts. A clone is another handle.
+/// Fault state that the nemesis shares with the hosts' programs. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct Fates {
     pub(crate) hindrances: Hindrances,
@@ -87,7 +87,7 @@ pub(crate) struct Fates {
 #[derive(Default)]
 struct State {
     restless: Vec<NodeId>,
-    /// The one replica of a group that loses its log. A group of three bears no second.
+    /// The replica of each group that loses its log. A group of 3 tolerates only one such loss.
     losers: BTreeMap<GroupId, NodeId>,
     losses_due: BTreeMap<NodeId, GroupId>,
     has_lost_a_log: bool,
@@ -103,7 +103,7 @@ impl Fates {
         HostConfig::default().rests(!self.state().restless.contains(&host))
     }
 
-    /// To be awaited before the partitions start.
+    /// Removes the log that the host is scheduled to lose. Call it before the partitions start.
     pub(crate) async fn befall<E>(&self, host: &Host<(), E>) -> Result<(), consensus_api::Error> {
         let due = self.state().losses_due.remove(&host.id());
         if let Some(group) = due.filter(|group| host.groups().contains(group)) {
@@ -113,18 +113,18 @@ impl Fates {
         Ok(())
     }
 
-    /// Whether clients and operators are to wait, so that groups come to rest.
+    /// Returns true if clients and operators should pause, so that groups can quiesce.
     pub(crate) fn is_lull(&self) -> bool {
         self.state().is_lull
     }
 
-    /// The host that was made to lose its log of a group.
+    /// Returns the host that was made to lose its log of `group`.
     pub(crate) fn loser_of(&self, group: GroupId) -> Option<NodeId> {
         self.state().losers.get(&group).copied()
     }
 }
 
-/// What a storm needs of the program of a host.
+/// The interface through which the nemesis accesses a host's program.
 pub(crate) trait Exposed: Clone + Send + 'static {
     type State: Partition;
 
@@ -132,18 +132,18 @@ pub(crate) trait Exposed: Clone + Send + 'static {
 
     fn groups_resting(&self) -> usize;
 
-    /// The keys that clients use.
+    /// Returns the keys that clients use.
     fn keys() -> Vec<Vec<u8>>;
 }
 
-/// A replica of a partition that is not being changed.
+/// The target of a fault: a replica of a partition without a split or move in progress.
 #[derive(Clone)]
 struct Target {
     host: NodeId,
     group: GroupId,
-    /// One of the partition's keys.
+    /// A key of the partition.
     key: Vec<u8>,
-    /// Another member, and a host that is none.
+    /// Another healthy member.
     peer: NodeId,
     stranger: NodeId,
 }
@@ -152,12 +152,12 @@ pub(crate) struct Storm<'a, A> {
     sim: &'a mut Simulation<A>,
     fates: Fates,
     chance: Random,
-    /// The kinds of this seed, and how often each was tried.
+    /// The fault kinds that are assigned to this seed, each with its number of attempts.
     hand: Vec<(Trouble, usize)>,
     occurred: Troubles,
-    /// Changes that tell whether their trouble has occurred.
+    /// Splits and moves in progress. Each task returns whether its fault kind has occurred.
     changes: Vec<(Trouble, Task<bool>)>,
-    /// When the hosts without pulses are upgraded.
+    /// The time at which the hosts without host heartbeats are restarted with them.
     upgrade_at: Duration,
 }
 
@@ -172,8 +172,8 @@ impl<'a, A: Exposed> Storm<'a, A> {
         Self { sim, fates, chance, hand, occurred, changes: Vec::new(), upgrade_at: Duration::MAX }
     }
 
-    /// Lets so much time pass with a fault every `gap` on average, and up to half as much again for kinds that have not occurred.
-    /// `meanwhile` is called after each fault.
+    /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds that have not occurred. Calls `meanwhile`
+    /// after each fault.
     pub(crate) fn rage(
         mut self,
         gap: Duration,
@@ -192,7 +192,7 @@ impl<'a, A: Exposed> Storm<'a, A> {
         }
     }
 
-    /// Lets time pass without new faults, until that holds or for so long.
+    /// Runs without new faults until `holds` is true, for at most `limit`.
     fn wait(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) {
         let end = self.sim.now() + limit;
         while self.sim.now() < end && !holds(self) {
@@ -216,7 +216,7 @@ impl<'a, A: Exposed> Storm<'a, A> {
         }
     }
 
-    /// `None` if there is nothing now that it could strike.
+    /// Injects a fault. Returns `None` if there is currently no target for it.
     fn strike(&mut self, trouble: Trouble) -> Option<()> {
         let host = *self.chance.pick(&well(self.sim))?;
         match trouble {
@@ -314,7 +314,7 @@ impl<'a, A: Exposed> Storm<'a, A> {
         self.sim.start(host);
     }
 
-    /// Restarts the hosts for which that is a change.
+    /// Disables host heartbeats on exactly `hosts`, and restarts the hosts whose setting changes.
     fn set_restless(&mut self, hosts: Vec<NodeId>) {
         self.sim.tell(format_args!("the nodes {hosts:?} are to know no pulses"));
         let before = std::mem::replace(&mut self.fates.state().restless, hosts.clone());
@@ -329,7 +329,7 @@ impl<'a, A: Exposed> Storm<'a, A> {
         });
     }
 
-    /// Groups rest only in a lull.
+    /// Pauses the clients until a group quiesces, and then injects network faults.
     fn storm_at_rest(&mut self) {
         let rests = |storm: &Self| {
             well(storm.sim)
@@ -355,12 +355,12 @@ impl<'a, A: Exposed> Storm<'a, A> {
             partitions.split(key).await.is_ok() && process.now() < until
         });
         self.changes.push((Trouble::Lag, change));
-        // With one member deaf, almost any other fault would hold the split up until that hears again.
+        // With one member receiving no frames, almost any other fault would block the split until that member recovers.
         self.wait(LONG, |storm| storm.changes.last().is_some_and(|(_, change)| change.is_over()));
         Some(())
     }
 
-    /// The first machine for which that soon holds loses power at its next operation, or the one after.
+    /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of its next 2 disk operations.
     fn crash_when(&mut self, holds: fn(&Hindrances, NodeId) -> bool) {
         let (hindrances, hosts) = (&self.fates.hindrances, well(self.sim));
         let due = || hosts.iter().copied().find(|host| holds(hindrances, *host));
@@ -371,7 +371,7 @@ impl<'a, A: Exposed> Storm<'a, A> {
         }
     }
 
-    /// Notes what has occurred.
+    /// Records the fault kinds that have occurred.
     fn look(&mut self) {
         let (tally, newest) = (self.fates.hindrances.tally(), newest_map(self.sim));
         let map_of = |host: &NodeId| Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready());

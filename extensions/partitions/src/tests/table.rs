@@ -1,4 +1,4 @@
-//! [`Table`]: a state machine that keeps every value ever written, so that one that is lost or written twice shows.
+//! [`Table`]: a test state machine that keeps every value ever written, so that lost and duplicate writes are detected.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(crate) type Rows = BTreeMap<Key, Vec<u64>>;
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Table(pub(crate) Rows);
 
-/// Appends the value to each key. The answer is its position at the first.
+/// A command that appends the value to each key. The response is the value's position in the first key's list.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Append(pub(crate) Vec<Key>, pub(crate) u64);
 
@@ -32,7 +32,7 @@ impl StateMachine for Table {
         position
     }
 
-    /// So that a new group has to agree on it before it takes a half.
+    /// Returns a nonzero version, so that a new group has to agree on it before it receives a half.
     fn machine_version(&self) -> u32 {
         1
     }

@@ -1,4 +1,4 @@
-//! [`Witness`]: stands between a host and its logs, and holds each replica to the votes that it has made durable.
+//! [`VoteChecker`]: a storage wrapper that checks that each replica restarts with the votes that it has made durable.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -17,18 +17,18 @@ use crate::map::machine::LatestMap;
 #[derive(Default, Debug)]
 pub(crate) struct Votes {
     durable: Option<Bytes>,
-    /// A crash may keep or lose these.
+    /// Hard states that are not durable yet. A crash may keep or lose them.
     written: VecDeque<(WriteSeq, Bytes)>,
 }
 
-/// Of each replica that its group counts on.
+/// The hard states of each replica that its group relies on.
 pub(crate) type Ballots = BTreeMap<(NodeId, GroupId), Votes>;
 
 pub(crate) struct Witness<S> {
     pub(crate) storage: S,
     pub(crate) host: NodeId,
     pub(crate) history: Arc<Mutex<History>>,
-    /// The host's own map, once it has one.
+    /// The host's own map, once the partitions have started.
     pub(crate) map: Arc<OnceLock<Arc<LatestMap>>>,
 }
 
@@ -55,7 +55,7 @@ impl<S: GroupStorage> GroupStorage for Witness<S> {
         })
     }
 
-    /// Only a replica that the map has taken away may forget its votes.
+    /// Removes a log. Only a replica that the map has unassigned may lose its votes.
     fn remove(&mut self, group: GroupId) -> LogRemoval {
         let map = self.map.get().map(|latest| latest.get()).unwrap_or_default();
         if !map.placement(group).is_some_and(|placement| placement.is_settled_on(self.host)) {

@@ -1,4 +1,4 @@
-//! [`World`]: real hosts with their partitions in the simulator, and the end of a run, at which all laws are checked.
+//! [`World`]: real hosts with their partitions in the simulator, and the check of all properties at the end of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,10 +19,10 @@ use crate::map::placement::Stage;
 use crate::{Error, Key, Map, Partitions, PartitionsConfig};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-/// Longer than an audit of members and the timeouts behind it.
+/// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that follow an audit.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The first breach of each law.
+/// The first violation of each property.
 pub(crate) type Breaches = BTreeMap<Law, String>;
 
 pub(crate) trait Tested: Engine<Options: Sync> {
@@ -34,7 +34,7 @@ pub(crate) trait Tested: Engine<Options: Sync> {
 impl Tested for Raft {}
 
 impl Tested for MultiPaxos {
-    /// Each change of members fills the window.
+    /// Returns options with a small window, because each membership change fills the window.
     fn options() -> MultiPaxosOptions {
         MultiPaxosOptions::default().window_entries_max(8)
     }
@@ -43,16 +43,16 @@ impl Tested for MultiPaxos {
 #[derive(Clone, Copy)]
 pub(crate) struct Cast {
     pub(crate) hosts: u64,
-    /// The hosts above it join.
+    /// Number of initial hosts. Hosts with higher ids join later.
     pub(crate) first_hosts: u64,
-    /// Otherwise it begins with one range, on the hosts 1 to 3.
+    /// Number of hash partitions. With `None`, the cluster starts with one range, on hosts 1 to 3.
     pub(crate) slots: Option<u32>,
     pub(crate) has_clients: bool,
     pub(crate) has_operators: bool,
 }
 
 impl Cast {
-    /// Hosts on which nothing happens but what the test does.
+    /// Returns a cluster without background clients or operators.
     pub(crate) const fn quiet(hosts: u64) -> Self {
         Self { hosts, first_hosts: hosts, slots: None, has_clients: false, has_operators: false }
     }
@@ -77,7 +77,7 @@ impl World {
         let sim = Simulation::new(setup, Files::new, move |Boot { process, storage, transport }| {
             let (history, fates) = shared.clone();
             async move {
-                // Logs are short and pieces small, so that whoever lags needs a snapshot, and a split takes many steps.
+                // Short logs make a lagging replica need a snapshot, and small chunks make a split take many steps.
                 let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
                 let map = Arc::new(OnceLock::new());
                 let (storage, transport) =
@@ -111,7 +111,7 @@ impl World {
         Self { sim, fates, history }
     }
 
-    /// A world whose partitions serve, with a value at each key.
+    /// Returns a world whose partitions serve, with a value at each key.
     pub(crate) fn filled<E: Tested>(seed: u64, cast: Cast) -> Self {
         let mut world = Self::new::<E>(seed, cast);
         world.write_all(1);
@@ -153,7 +153,7 @@ impl World {
         outcome.unwrap_or_else(|| self.sim.fail(format!("host {host} is down")))
     }
 
-    /// As [`on`](Self::on), for what must succeed.
+    /// Runs `work` on a host like [`on`](Self::on), and fails the test if `work` returns an error.
     pub(crate) fn must<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
     where
         T: Send + 'static,
@@ -171,7 +171,7 @@ impl World {
         });
     }
 
-    /// Begins a split, and returns once some host knows that its new group has come so far.
+    /// Starts a split, and waits until some host's map shows the new group at `stage`. Returns the new group.
     pub(crate) fn split_until(&mut self, host: u64, at: &str, stage: Stage) -> GroupId {
         let key = Key::from(at);
         self.sim.spawn(host, async |actor, _| actor.partitions.split(key).await);
@@ -187,11 +187,11 @@ impl World {
             .unwrap_or_else(|| self.sim.fail(format!("the split does not begin\n{}", self.state())))
     }
 
-    /// Ends all faults, waits until all changes have ended, and checks all laws.
+    /// Stops all faults, waits until all changes are complete, and checks all properties.
     pub(crate) fn finish(&mut self) -> Breaches {
         self.history().is_over = true;
         self.sim.calm();
-        // What was under way has ended by then.
+        // Lets the requests in flight complete.
         self.sim.run_for(3 * SECOND);
         let deadline = self.sim.now() + PATIENCE;
         while self.disorder().is_some() && self.sim.now() < deadline {
@@ -213,7 +213,7 @@ impl World {
         self.history().broken.clone()
     }
 
-    /// How the hosts differ from a settled map.
+    /// Describes a difference between the hosts and a settled map, or returns `None` if they have converged.
     fn disorder(&self) -> Option<String> {
         let map = self.newest_map();
         if !map.is_settled() {
@@ -239,7 +239,7 @@ impl World {
         })
     }
 
-    /// For the message of a failure.
+    /// Describes the maps and replicas of all hosts, for a failure message.
     pub(crate) fn state(&self) -> String {
         let mut state = String::new();
         for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
