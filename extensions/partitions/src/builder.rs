@@ -10,18 +10,18 @@ use node::{Choice, Host};
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
-use crate::exchange::Exchange;
+use crate::context::Site;
 use crate::handle::Partitions;
-use crate::keeper::{Keeper, Tuning};
 use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::partition::Partition;
+use crate::reconciler::Steward;
+use crate::replica_manager::{Keeper, Tuning};
 use crate::router::Router;
+use crate::rpc::Exchange;
 use crate::server::Server;
 use crate::shard::{Factory, Shard};
-use crate::site::Site;
-use crate::steward::Steward;
 use crate::timer::unless;
 
 /// The host channel that carries the RPCs between routers.
@@ -148,7 +148,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             return Err(OptionError::new("state machine", problem).into());
         }
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
-        let exchange = Exchange::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
+        let rpc = Exchange::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
         let voters = layout.as_ref().map_or(&[][..], Layout::map_voters);
         let core =
             core_tuning(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
@@ -158,15 +158,16 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             return Err(OptionError::new("engine", problem).into());
         }
         let (replicas, kept, is_stopped) = Default::default();
-        let site = Arc::new(Site { id, clock, config, core, latest, exchange, replicas, kept, is_stopped });
-        let router = Arc::new(Router::new(site.clone()));
-        let keeper = Keeper { site: site.clone(), host, factory, tuning, failing: BTreeSet::new() };
-        let (server, steward) = (Server::new(site.clone()), Steward::new(router.clone()));
+        let context = Arc::new(Site { id, clock, config, core, latest, rpc, replicas, kept, is_stopped });
+        let router = Arc::new(Router::new(context.clone()));
+        let replica_manager =
+            Keeper { context: context.clone(), host, factory, tuning, failing: BTreeSet::new() };
+        let (server, reconciler) = (Server::new(context.clone()), Steward::new(router.clone()));
         let keeps = async move {
-            unless(site.core.run_until(pending::<()>()), keeper.run(layout)).await;
-            site.stop();
+            unless(context.core.run_until(pending::<()>()), replica_manager.run(layout)).await;
+            context.stop();
         };
-        let stewards = async move { _ = steward.run().await };
+        let stewards = async move { _ = reconciler.run().await };
         Ok(Partitions::new(
             router,
             vec![runtime.spawn(server.run()), runtime.spawn(keeps), runtime.spawn(stewards)],

@@ -23,20 +23,20 @@
 
 mod builder;
 mod config;
+mod context;
 mod error;
-mod exchange;
 mod handle;
-mod keeper;
 mod key;
 mod map;
 mod mutation;
 mod partition;
+mod reconciler;
+mod replica_manager;
 mod router;
+mod rpc;
 mod server;
 mod shard;
-mod site;
 mod span;
-mod steward;
 #[cfg(test)]
 mod tests;
 mod timer;

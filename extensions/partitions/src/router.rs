@@ -11,14 +11,14 @@ use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::join;
 
+use crate::context::Site;
 use crate::error::Error;
-use crate::exchange::message::Kind;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::rpc::message::Kind;
 use crate::shard::request::{Reply, Request};
-use crate::site::Site;
 use crate::timer::{sleep, unless};
 
 /// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 type Attempt<T> = Result<Reply<T>, Error>;
 
 pub(crate) struct Router<S: Partition> {
-    pub(crate) site: Arc<Site<S>>,
+    pub(crate) context: Arc<Site<S>>,
     /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
     /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts the fetches.
@@ -35,16 +35,16 @@ pub(crate) struct Router<S: Partition> {
 }
 
 impl<S: Partition> Router<S> {
-    pub(crate) fn new(site: Arc<Site<S>>) -> Self {
-        Self { site, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
+    pub(crate) fn new(context: Arc<Site<S>>) -> Self {
+        Self { context, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
     }
 
     /// Executes the encoded request in the partition of its keys, with retries.
     pub(crate) async fn route<R: Request<S>>(&self, bytes: Bytes) -> Result<R::Output, Error> {
-        let site = &*self.site;
-        let (deadline, mut pause) = (site.after(site.config.request_deadline), PAUSE_MIN);
+        let context = &*self.context;
+        let (deadline, mut pause) = (context.after(context.config.request_deadline), PAUSE_MIN);
         loop {
-            let map = site.known_map(deadline).await?;
+            let map = context.known_map(deadline).await?;
             let obstacle = match self.attempt::<R>(&map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
                 Ok(_) => Error::unavailable("the partition is being founded or split"),
@@ -52,10 +52,10 @@ impl<S: Partition> Router<S> {
                 Err(error) => return Err(error),
             };
             Box::pin(self.wait_for_newer(&map, pause, deadline)).await?;
-            if site.clock.now() >= deadline {
+            if context.clock.now() >= deadline {
                 return Err(obstacle);
             }
-            pause = (pause * 2).min(site.config.probe_timeout / 4);
+            pause = (pause * 2).min(context.config.probe_timeout / 4);
         }
     }
 
@@ -89,7 +89,7 @@ impl<S: Partition> Router<S> {
         bytes: &Bytes,
         deadline: Time,
     ) -> Attempt<R::Output> {
-        let site = &*self.site;
+        let context = &*self.context;
         let placement = map.placement(group).filter(|placement| placement.stage != Stage::Founding);
         let Some(placement) = placement else { return Ok(Reply::Elsewhere) };
         // A replica that serves a stale read may lag too far to know that its group has opened.
@@ -99,14 +99,14 @@ impl<S: Partition> Router<S> {
             Err(error) => matches!(error, Error::Unavailable { .. }),
         };
         let mut outcome = Ok(Reply::Elsewhere);
-        if placement.is_settled_on(site.id) {
-            outcome = site.execute(group, request).await;
+        if placement.is_settled_on(context.id) {
+            outcome = context.execute(group, request).await;
             if !asks_next(&outcome) {
                 return outcome;
             }
         }
         for host in self.others(group, placement) {
-            if site.clock.now() >= deadline {
+            if context.clock.now() >= deadline {
                 break;
             }
             outcome = Box::pin(self.ask_host::<R>(host, group, bytes, deadline)).await;
@@ -119,14 +119,15 @@ impl<S: Partition> Router<S> {
 
     /// Returns the hosts to try, best first. Includes this host only while its replica is joining or leaving.
     fn others(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
-        let site = &*self.site;
-        let leader = site.leader_of(group).or_else(|| self.leaders().get(&group).copied());
-        let others = placement.replicas().filter(|host| *host != site.id || !placement.is_settled_on(*host));
+        let context = &*self.context;
+        let leader = context.leader_of(group).or_else(|| self.leaders().get(&group).copied());
+        let others =
+            placement.replicas().filter(|host| *host != context.id || !placement.is_settled_on(*host));
         let mut others: Vec<NodeId> = others.collect();
         others.sort_by_cached_key(|host| {
             let is_joining = placement.joining().contains(host);
             (
-                site.exchange.is_suspected(*host),
+                context.rpc.is_suspected(*host),
                 is_joining,
                 !placement.is_settled_on(*host),
                 Some(*host) != leader,
@@ -142,20 +143,20 @@ impl<S: Partition> Router<S> {
         bytes: &Bytes,
         deadline: Time,
     ) -> Attempt<R::Output> {
-        let (site, exchange) = (&*self.site, &self.site.exchange);
-        if host == site.id {
+        let (context, rpc) = (&*self.context, &self.context.rpc);
+        if host == context.id {
             let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
-            return site.execute(group, request).await;
+            return context.execute(group, request).await;
         }
         // A command sent to a dead host has an unknown outcome, so probe the host first.
-        let to = match exchange.recently_heard(host) {
+        let to = match rpc.recently_heard(host) {
             Some(life) => life,
-            None => exchange.probe(host, group).await?.0,
+            None => rpc.probe(host, group).await?.0,
         };
         let answer = if R::IS_COMMAND {
-            exchange.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
+            rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
         } else {
-            let call = exchange.call(host, Kind::Query(group), bytes.clone(), deadline);
+            let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
             let answer = unless(self.silence_of(host, group), call).await;
             answer.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer answers"))))?
         };
@@ -169,8 +170,8 @@ impl<S: Partition> Router<S> {
 
     async fn silence_of(&self, host: NodeId, group: GroupId) {
         loop {
-            sleep(&*self.site.clock, self.site.config.probe_timeout).await;
-            if self.site.exchange.probe(host, group).await.is_err() {
+            sleep(&*self.context.clock, self.context.config.probe_timeout).await;
+            if self.context.rpc.probe(host, group).await.is_err() {
                 return;
             }
         }
@@ -179,23 +180,24 @@ impl<S: Partition> Router<S> {
     /// Backs off until a newer map arrives or `backoff` has passed. This host may be partitioned from the map's leader, so it also fetches
     /// the map from another host.
     async fn wait_for_newer(&self, map: &Map, pause: Duration, deadline: Time) -> Result<(), Error> {
-        let paused = join(self.fetch_newer(map), sleep(&*self.site.clock, pause));
-        let newer = self.site.map_where(deadline, |newer| newer.epoch() > map.epoch());
+        let paused = join(self.fetch_newer(map), sleep(&*self.context.clock, pause));
+        let newer = self.context.map_where(deadline, |newer| newer.epoch() > map.epoch());
         unless(paused, newer).await.transpose().map(drop)
     }
 
     async fn fetch_newer(&self, map: &Map) {
-        let site = &*self.site;
+        let context = &*self.context;
         let Ok(mut fetches) = self.fetching.try_lock() else { return };
         let others: Vec<NodeId> =
-            map.hosts().filter(|host| *host != site.id && !site.exchange.is_suspected(*host)).collect();
+            map.hosts().filter(|host| *host != context.id && !context.rpc.is_suspected(*host)).collect();
         *fetches = fetches.wrapping_add(1);
         let Some(host) = fetches.checked_rem(others.len()).map(|turn| others[turn]) else { return };
-        let (kind, deadline) = (Kind::Map { newer_than: map.epoch() }, site.after(site.config.probe_timeout));
-        if let Ok(answer) = site.exchange.call(host, kind, Bytes::new(), deadline).await
+        let (kind, deadline) =
+            (Kind::Map { newer_than: map.epoch() }, context.after(context.config.probe_timeout));
+        if let Ok(answer) = context.rpc.call(host, kind, Bytes::new(), deadline).await
             && let Ok(Ok(Some(newer))) = answer.outcome.map(Option::<Map>::decode)
         {
-            site.latest.offer(Arc::new(newer));
+            context.latest.offer(Arc::new(newer));
         }
     }
 

@@ -10,15 +10,15 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
+use crate::context::Site;
 use crate::error::Error;
-use crate::exchange::Answer;
-use crate::exchange::ledger::{Admission, Ledger};
-use crate::exchange::message::{CallId, Head, Kind, Life};
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::rpc::Answer;
+use crate::rpc::dedup::{Admission, Ledger};
+use crate::rpc::message::{CallId, Head, Kind, Life};
 use crate::shard::request::{Order, Question, Request, behind};
-use crate::site::Site;
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
@@ -36,15 +36,15 @@ struct Call {
 type Ended = (Call, usize, Result<Bytes, Error>);
 
 pub(crate) struct Server<S: Partition> {
-    site: Arc<Site<S>>,
-    ledger: Ledger,
+    context: Arc<Site<S>>,
+    dedup: Ledger,
     running: FuturesUnordered<BoxFuture<'static, Ended>>,
     running_bytes: usize,
 }
 
 impl<S: Partition> Server<S> {
-    pub(crate) fn new(site: Arc<Site<S>>) -> Self {
-        Self { site, ledger: Ledger::default(), running: FuturesUnordered::new(), running_bytes: 0 }
+    pub(crate) fn new(context: Arc<Site<S>>) -> Self {
+        Self { context, dedup: Ledger::default(), running: FuturesUnordered::new(), running_bytes: 0 }
     }
 
     pub(crate) async fn run(mut self) {
@@ -54,7 +54,7 @@ impl<S: Partition> Server<S> {
                     self.running_bytes -= bytes;
                     self.answer(call, outcome);
                 }
-                self.site.exchange.poll_arrival(cx).map(|arrival| self.take(arrival))
+                self.context.rpc.poll_arrival(cx).map(|arrival| self.take(arrival))
             })
             .await;
             tokio::task::coop::consume_budget().await;
@@ -62,7 +62,7 @@ impl<S: Partition> Server<S> {
     }
 
     fn take(&mut self, arrival: TransportEvent) {
-        let (TransportEvent::Frame { from, frame }, Some(life)) = (arrival, self.site.exchange.life()) else {
+        let (TransportEvent::Frame { from, frame }, Some(life)) = (arrival, self.context.rpc.life()) else {
             return;
         };
         match Head::of(&frame) {
@@ -71,7 +71,7 @@ impl<S: Partition> Server<S> {
             }
             Some(Head::Answer { id, life, leader, outcome }) => {
                 let outcome = outcome.map(|()| frame.body);
-                self.site.exchange.answered(from, id, Answer { life, leader, outcome });
+                self.context.rpc.answered(from, id, Answer { life, leader, outcome });
             }
             None => tracing::debug!("host {from} has sent a frame that these partitions cannot read"),
         }
@@ -79,9 +79,9 @@ impl<S: Partition> Server<S> {
 
     fn serve(&mut self, call: Call, floor: u64, body: Bytes) {
         match call.kind {
-            Kind::Probe(group) => self.answer(call, encoded(&self.site.presence(group), false)),
+            Kind::Probe(group) => self.answer(call, encoded(&self.context.presence(group), false)),
             Kind::Map { newer_than } => {
-                let map = self.site.latest.get();
+                let map = self.context.latest.get();
                 let newer = (map.epoch() > newer_than).then(|| Map::clone(&map));
                 self.answer(call, encoded(&newer, false));
             }
@@ -91,10 +91,10 @@ impl<S: Partition> Server<S> {
                 is_for_this_life |= mutated("server/earlier-life-forgotten");
                 if !is_for_this_life {
                     // The earlier incarnation may have executed the same frame.
-                    let reason = format!("host {} has restarted", self.site.id);
+                    let reason = format!("host {} has restarted", self.context.id);
                     return self.answer(call, Err(Error::unknown(reason)));
                 }
-                match self.ledger.admit(call.from, call.id, floor) {
+                match self.dedup.admit(call.from, call.id, floor) {
                     Admission::New => self.begin::<Order<S::Command>>(call, group, body),
                     Admission::Answered(answer) => self.send(call, answer),
                     Admission::Ignored => {}
@@ -104,13 +104,13 @@ impl<S: Partition> Server<S> {
     }
 
     fn begin<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
-        let (site, bytes) = (self.site.clone(), CALL_BYTES + body.len());
-        if self.running_bytes > 0 && self.running_bytes + bytes > site.config.served_bytes_max {
-            return self.answer(call, Err(Error::unavailable(format!("host {} is busy", site.id))));
+        let (context, bytes) = (self.context.clone(), CALL_BYTES + body.len());
+        if self.running_bytes > 0 && self.running_bytes + bytes > context.config.served_bytes_max {
+            return self.answer(call, Err(Error::unavailable(format!("host {} is busy", context.id))));
         }
         let outcome = async move {
             let request = R::decode(body).map_err(Error::unreadable)?;
-            encoded(&site.execute(group, request).await?, R::IS_COMMAND)
+            encoded(&context.execute(group, request).await?, R::IS_COMMAND)
         };
         self.running_bytes += bytes;
         self.running.push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
@@ -119,7 +119,7 @@ impl<S: Partition> Server<S> {
     fn answer(&mut self, call: Call, outcome: Result<Bytes, Error>) {
         let Call { from, id, kind, life } = call;
         let leader = match kind {
-            Kind::Query(group) | Kind::Command { group, .. } => self.site.leader_of(group),
+            Kind::Query(group) | Kind::Command { group, .. } => self.context.leader_of(group),
             Kind::Probe(_) | Kind::Map { .. } => None,
         };
         let frame_of = |outcome, body| Head::Answer { id, life, leader, outcome }.frame(body);
@@ -127,20 +127,20 @@ impl<S: Partition> Server<S> {
             Ok(body) => frame_of(Ok(()), body),
             Err(error) => frame_of(Err(error), Bytes::new()),
         };
-        let (bytes, bytes_max) = (frame.len(), self.site.exchange.frame_bytes_max());
+        let (bytes, bytes_max) = (frame.len(), self.context.rpc.frame_bytes_max());
         if bytes > bytes_max {
             let reason = format!("the answer takes {bytes} bytes, and a frame has room for {bytes_max}");
             frame = frame_of(Err(Error::unanswerable(kind.is_command(), reason)), Bytes::new());
         }
         if kind.is_command() {
-            self.ledger.answered(from, id, &frame);
+            self.dedup.answered(from, id, &frame);
         }
         self.send(call, frame);
     }
 
     fn send(&self, call: Call, answer: Frame) {
         // If the response is lost, the caller resends the call.
-        let _ = self.site.exchange.send(call.from, call.kind.lane(), answer);
+        let _ = self.context.rpc.send(call.from, call.kind.lane(), answer);
     }
 }
 

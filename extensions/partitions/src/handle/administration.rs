@@ -40,7 +40,7 @@ impl<S: Partition> Partitions<S> {
     /// [`Error::Unavailable`] while the map has no leader.
     pub async fn current_map(&self) -> Result<Arc<Map>, Error> {
         self.known_map().await?;
-        self.site().current_map().await
+        self.context().current_map().await
     }
 
     /// Splits the range that contains `at`, so that a new partition on the same hosts starts at `at`. Requests for the upper half wait
@@ -51,9 +51,9 @@ impl<S: Partition> Partitions<S> {
     /// does not respond within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
     /// voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
-        let (site, at) = (self.site(), at.into());
+        let (context, at) = (self.context(), at.into());
         let founders = self.founders_of_split(&at).await?;
-        site.change(Change::Split { at: at.clone(), founders }).await?;
+        context.change(Change::Split { at: at.clone(), founders }).await?;
         self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
     }
 
@@ -94,9 +94,9 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Refused`] if the address is invalid, or belongs to another host. After [`Error::OutcomeUnknown`] the call can be repeated.
     pub async fn add_host(&self, host: impl Into<NodeId>, address: impl AsRef<str>) -> Result<(), Error> {
-        let address = self.site().exchange.check_address(address.as_ref())?;
+        let address = self.context().rpc.check_address(address.as_ref())?;
         // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
-        let (host, members) = (host.into(), self.site().core.status().membership);
+        let (host, members) = (host.into(), self.context().core.status().membership);
         if let Some(other) =
             members.members().find(|other| *other != host && members.address(*other) == Some(&address))
         {
@@ -124,8 +124,8 @@ impl<S: Partition> Partitions<S> {
 
     /// Returns the hosts of the range that contains `at`, once all of them respond. Does not wait if no split would start.
     async fn founders_of_split(&self, at: &Key) -> Result<Vec<NodeId>, Error> {
-        let site = self.site();
-        let deadline = site.after(site.config.request_deadline);
+        let context = self.context();
+        let deadline = context.after(context.config.request_deadline);
         loop {
             let map = self.current_map().await?;
             let partition = map.partition_of(at.as_ref());
@@ -134,16 +134,16 @@ impl<S: Partition> Partitions<S> {
             if !partition.is_some_and(|it| it.span.cut(at).is_some() && it.split.is_none()) {
                 return Ok(hosts.to_vec());
             }
-            let answering = site.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+            let answering = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
             let Some(silent) = hosts.iter().find(|host| !answering.contains(host)) else {
                 return Ok(answering);
             };
-            if site.clock.now() >= deadline {
+            if context.clock.now() >= deadline {
                 return Err(Error::unavailable(format!(
                     "host {silent} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
                 )));
             }
-            sleep(&*site.clock, site.config.probe_timeout / 4).await;
+            sleep(&*context.clock, context.config.probe_timeout / 4).await;
         }
     }
 
@@ -156,12 +156,12 @@ impl<S: Partition> Partitions<S> {
 
     async fn change(&self, change: Change) -> Result<(), Error> {
         self.known_map().await?;
-        self.site().change(change).await
+        self.context().change(change).await
     }
 
     async fn wait_until(&self, lacking: &str, holds: impl Fn(&Map) -> bool) -> Result<(), Error> {
-        let site = self.site();
-        match site.map_where(site.after(site.config.change_deadline), holds).await {
+        let context = self.context();
+        match context.map_where(context.after(context.config.change_deadline), holds).await {
             Ok(Some(_)) => Ok(()),
             Ok(None) => Err(Error::Unfinished { reason: lacking.to_owned() }),
             Err(_) => Err(Error::Unfinished { reason: format!("{lacking}, and this host has stopped") }),

@@ -11,13 +11,13 @@ use futures::future::join_all;
 use node::Node;
 use tokio::task::JoinHandle;
 
+use crate::context::Site;
 use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
 use crate::router::Router;
 use crate::shard::request::{Order, Question, command_bytes, query_bytes};
-use crate::site::Site;
 use crate::span::Span;
 
 /// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when the last clone is dropped, or at
@@ -33,7 +33,7 @@ struct Running<S: Partition> {
 
 impl<S: Partition> Running<S> {
     fn abort(&self) -> Vec<JoinHandle<()>> {
-        self.router.site.stop();
+        self.router.context.stop();
         let tasks = mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         tasks.iter().for_each(JoinHandle::abort);
         tasks
@@ -51,29 +51,29 @@ impl<S: Partition> Partitions<S> {
         Self { running: Arc::new(Running { router, tasks: Mutex::new(tasks) }) }
     }
 
-    pub(crate) fn site(&self) -> &Site<S> {
-        &self.running.router.site
+    pub(crate) fn context(&self) -> &Site<S> {
+        &self.running.router.context
     }
 
     /// Returns the id of this host.
     pub fn id(&self) -> NodeId {
-        self.site().id
+        self.context().id
     }
 
     /// Returns the clock of this host.
     pub fn clock(&self) -> Arc<dyn Clock> {
-        self.site().clock.clone()
+        self.context().clock.clone()
     }
 
     /// Returns the newest map that this host has seen. It may be stale.
     pub fn map(&self) -> Arc<Map> {
-        self.site().latest.get()
+        self.context().latest.get()
     }
 
     /// Returns the spans of the partitions that this host leads, by its local view. Use it for work that one host does for each partition.
     pub fn led(&self) -> Vec<Span> {
         let map = self.map();
-        let led = map.partitions().iter().filter(|partition| self.site().leads(partition.group));
+        let led = map.partitions().iter().filter(|partition| self.context().leads(partition.group));
         led.map(|partition| partition.span.clone()).collect()
     }
 
@@ -174,12 +174,12 @@ impl<S: Partition> Partitions<S> {
 
     /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be opened on it again.
     pub async fn shutdown(&self) {
-        let site = self.site();
+        let context = self.context();
         join_all(self.running.abort()).await;
-        site.exchange.close();
-        let replicas = mem::take(&mut *site.replicas_mut());
+        context.rpc.close();
+        let replicas = mem::take(&mut *context.replicas_mut());
         join_all(replicas.values().map(Node::shutdown)).await;
-        site.core.shutdown().await;
+        context.core.shutdown().await;
     }
 
     async fn ask(&self, query: S::Query, span: Option<&Span>, is_stale: bool) -> Result<S::Answer, Error> {
@@ -189,8 +189,8 @@ impl<S: Partition> Partitions<S> {
     }
 
     async fn known_map(&self) -> Result<Arc<Map>, Error> {
-        let site = self.site();
-        site.known_map(site.after(site.config.request_deadline)).await
+        let context = self.context();
+        context.known_map(context.after(context.config.request_deadline)).await
     }
 }
 

@@ -9,7 +9,7 @@ use super::change::Change;
 use super::layout::{Layout, Scheme};
 use super::plan::{Move, Plan};
 use super::*;
-use crate::tests::laws::tiles;
+use crate::tests::properties::tiles;
 use crate::{Error, mutation};
 
 fn hosts(count: u64) -> Vec<NodeId> {

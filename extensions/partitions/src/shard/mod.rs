@@ -3,11 +3,11 @@
 //! At most one group serves a key, whatever any map says. A group gets keys only when it opens, a new group opens only with a half that
 //! an old group has sealed, and the old group never serves sealed keys again.
 
-pub(crate) mod handover;
 pub(crate) mod request;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+pub(crate) mod transfer;
 
 use std::io::Read;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use consensus_api::{ApplyContext, Failure, GroupId, StateMachine};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::shard::handover::{Incoming, Progress};
 use crate::shard::request::{Content, Order, Question, Reply};
 use crate::shard::snapshot::ShardSnapshot;
+use crate::shard::transfer::{Incoming, Progress};
 use crate::span::Span;
 
 /// A function that creates an empty state machine.

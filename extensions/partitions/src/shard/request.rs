@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
 use crate::shard::Shard;
-use crate::shard::handover::{Progress, Step};
+use crate::shard::transfer::{Progress, Step};
 use crate::span::Span;
 
 const USER: u8 = 0;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::Shard;
-use crate::shard::handover::Incoming;
+use crate::shard::transfer::Incoming;
 use crate::span::Span;
 
 /// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group need not write it.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use consensus_api::{Index, LogTime, Payload, Prng, Snapshot};
 
-use super::handover::{Parcel, Step};
 use super::request::{command_bytes, query_bytes, step_bytes};
+use super::transfer::{Parcel, Step};
 use super::*;
 use crate::KeyRange;
 use crate::tests::table::{Append, Look, Rows, Table};

@@ -10,8 +10,8 @@ use testkit::Random;
 use testkit::hosts::Process;
 use testkit::linearizability::Call;
 
-use super::laws::{Fate, History, KEPT, ONCE, Write};
-use super::storm::{Exposed, Fates};
+use super::nemesis::{Exposed, Fates};
+use super::properties::{Fate, History, KEPT, ONCE, Write};
 use super::table::{Append, Look, Rows, Table};
 use crate::{Error, Key, KeyRange, Partitions, Span};
 
@@ -121,11 +121,11 @@ impl Actor {
 
     /// Records this host's map, and the spans of the groups with a local replica.
     pub(crate) async fn audit(&self) {
-        let (site, map, mut spans) = (self.partitions.site(), self.partitions.map(), Vec::new());
+        let (context, map, mut spans) = (self.partitions.context(), self.partitions.map(), Vec::new());
         self.history().saw_map(map.clone());
         let groups: Vec<GroupId> = map.groups().map(|(group, _)| group).collect();
         for group in groups.into_iter().rev() {
-            if let Some(replica) = site.replica(group).filter(|replica| replica.known_leader().is_some())
+            if let Some(replica) = context.replica(group).filter(|replica| replica.known_leader().is_some())
                 && let Ok(Some(span)) = replica.read(|shard| shard.span().cloned()).await
             {
                 spans.push((group, span));
@@ -142,10 +142,10 @@ impl Actor {
 
     /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.
     pub(crate) fn audit_logs(&self) {
-        let (site, map) = (self.partitions.site(), self.partitions.map());
-        for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(site.id)) {
-            if site.presence(group).lacks_log.is_some() && self.fates.loser_of(group) != Some(site.id) {
-                self.history().breach(KEPT, format!("host {} has another log of group {group}", site.id));
+        let (context, map) = (self.partitions.context(), self.partitions.map());
+        for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(context.id)) {
+            if context.presence(group).lacks_log.is_some() && self.fates.loser_of(group) != Some(context.id) {
+                self.history().breach(KEPT, format!("host {} has another log of group {group}", context.id));
             }
         }
     }

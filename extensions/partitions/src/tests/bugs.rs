@@ -6,8 +6,8 @@ use std::path::Path;
 
 use quorate::{MultiPaxos, Raft};
 
-use super::laws::{self, Law};
-use super::stories;
+use super::properties::{self, Law};
+use super::scripted;
 use super::world::Breaches;
 use crate::mutation;
 
@@ -16,19 +16,19 @@ type Bug = (&'static str, Law, fn() -> Breaches);
 
 #[rustfmt::skip] // a table
 const BUGS: &[Bug] = &[
-    ("shard/reads-any-key", laws::LINEARIZABLE, stories::old_map::<Raft>),
-    ("shard/writes-any-key", laws::ONCE, stories::old_map::<Raft>),
-    ("shard/sealed-keys-served", laws::ONE_GROUP, stories::split_under_load::<Raft>),
-    ("shard/snapshot-without-the-half", laws::ENDS, stories::blackout_with_a_sealed_half::<Raft>),
-    ("map/old-range-kept", laws::ONE_PARTITION, stories::split_under_load::<Raft>),
-    ("exchange/duplicates-carried-out", laws::ONCE, stories::duplicates::<Raft>),
-    ("server/earlier-life-forgotten", laws::ONCE, stories::duplicates::<Raft>),
-    ("router/unknown-outcome-repeated", laws::ONCE, stories::lost_answer::<Raft>),
-    ("keeper/new-group-begun-anew", laws::VOTES, stories::blackout_after_the_first_votes::<Raft>),
-    ("keeper/new-group-begun-anew", laws::VOTES, stories::blackout_after_the_first_votes::<MultiPaxos>),
-    ("steward/released-too-early", laws::ENDS, stories::split_under_load::<Raft>),
-    ("steward/old-replica-promoted", laws::KEPT, stories::late_map),
-    ("steward/settled-at-once", laws::ENDS, stories::last_copy::<Raft>),
+    ("shard/reads-any-key", properties::LINEARIZABLE, scripted::old_map::<Raft>),
+    ("shard/writes-any-key", properties::ONCE, scripted::old_map::<Raft>),
+    ("shard/sealed-keys-served", properties::ONE_GROUP, scripted::split_under_load::<Raft>),
+    ("shard/snapshot-without-the-half", properties::ENDS, scripted::blackout_with_a_sealed_half::<Raft>),
+    ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
+    ("exchange/duplicates-carried-out", properties::ONCE, scripted::duplicates::<Raft>),
+    ("server/earlier-life-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
+    ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_answer::<Raft>),
+    ("keeper/new-group-begun-anew", properties::VOTES, scripted::blackout_after_the_first_votes::<Raft>),
+    ("keeper/new-group-begun-anew", properties::VOTES, scripted::blackout_after_the_first_votes::<MultiPaxos>),
+    ("steward/released-too-early", properties::ENDS, scripted::split_under_load::<Raft>),
+    ("steward/old-replica-promoted", properties::KEPT, scripted::late_map),
+    ("steward/settled-at-once", properties::ENDS, scripted::last_copy::<Raft>),
 ];
 
 /// The bugs that only the tests in `map::tests` catch.
@@ -47,7 +47,7 @@ fn each_seeded_bug_breaks_its_law() {
 
 #[test]
 fn each_law_has_a_bug_and_each_bug_of_the_code_is_listed() {
-    assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), laws::ALL.into());
+    assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
     bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
     let listed = BUGS.iter().map(|bug| &bug.0).chain(BUGS_OF_THE_MAP);

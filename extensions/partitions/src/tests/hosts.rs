@@ -182,7 +182,7 @@ async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
     for at in ["i", "e"] {
         insist(async || operator.split(at).await).await;
     }
-    let has_recorded_it = || operator.site().core.status().membership.address(NodeId(1)).is_some();
+    let has_recorded_it = || operator.context().core.status().membership.address(NodeId(1)).is_some();
     while !has_recorded_it() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

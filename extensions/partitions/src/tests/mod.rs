@@ -8,10 +8,10 @@ mod bugs;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
 mod hosts;
-pub(crate) mod laws;
+mod nemesis;
+pub(crate) mod properties;
 mod redundancy;
-mod stories;
-mod storm;
+mod scripted;
 pub(crate) mod table;
 mod votes;
 mod world;
@@ -20,7 +20,7 @@ use std::ops::Range;
 
 use quorate::{MultiPaxos, Raft};
 
-use self::storm::{Storm, Troubles, assert_all_occur};
+use self::nemesis::{Storm, Troubles, assert_all_occur};
 use self::world::{Breaches, Cast, SECOND, Tested, World};
 use crate::{Map, Partition, Partitions};
 
@@ -41,7 +41,7 @@ fn assert_lawful(what: impl std::fmt::Display, breaches: Breaches) {
 }
 
 /// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed uses hash partitions.
-fn storm<E: Tested>(seed: u64, seconds: u32) -> (World, Troubles) {
+fn nemesis<E: Tested>(seed: u64, seconds: u32) -> (World, Troubles) {
     let slots = (seed % 3 == 2).then_some(3);
     let mut world =
         World::new::<E>(seed, Cast { first_hosts: 4, slots, has_operators: true, ..Cast::busy(5) });
@@ -53,7 +53,7 @@ fn storm<E: Tested>(seed: u64, seconds: u32) -> (World, Troubles) {
 fn laws_hold_under_random_faults<E: Tested>(seeds: Range<u64>) {
     let (mut answered, mut splits, mut moves) = (0, 0, 0);
     assert_all_occur(seeds.clone(), |seed| {
-        let (mut world, occurred) = storm::<E>(seed, 20);
+        let (mut world, occurred) = nemesis::<E>(seed, 20);
         assert_lawful(format_args!("seed {seed}"), world.finish());
         let map = world.map(1);
         answered += world.history().answered();
@@ -81,10 +81,10 @@ fn laws_hold_under_random_faults_on_multi_paxos() {
 fn laws_hold_for_many_seeds() {
     laws_hold_under_random_faults::<Raft>(seeds(0..40));
     laws_hold_under_random_faults::<MultiPaxos>(seeds(0..40));
-    stories::power_fails_amid_splits(seeds(0..120));
+    scripted::power_fails_amid_splits(seeds(0..120));
 }
 
 #[test]
 fn a_seed_gives_the_same_run() {
-    assert_eq!(storm::<Raft>(1, 5).0.sim.digest(), storm::<Raft>(1, 5).0.sim.digest());
+    assert_eq!(nemesis::<Raft>(1, 5).0.sim.digest(), nemesis::<Raft>(1, 5).0.sim.digest());
 }

@@ -5,7 +5,7 @@ use quorate::{MultiPaxos, Raft};
 
 use super::actors::Actor;
 use super::assert_lawful;
-use super::stories::told;
+use super::scripted::told;
 use super::world::{Breaches, Cast, SECOND, Tested, World};
 use crate::Error;
 use crate::map::change::Change;
@@ -91,7 +91,7 @@ fn drained_founder<E: Tested>() -> Breaches {
 fn majority_of_founders<E: Tested>() -> Breaches {
     let mut world = without_host_3::<E>(22);
     let split = Change::Split { at: "i".into(), founders: vec![NodeId(1), NodeId(2)] };
-    world.must(1, async |actor| actor.partitions.site().change(split).await);
+    world.must(1, async |actor| actor.partitions.context().change(split).await);
     world.sim.run_for(10 * SECOND);
     assert_eq!(world.map(1).partitions().len(), 1, "the split waits");
     world.must(1, async |actor| actor.write(vec!["h".into(), "i".into()]).await);

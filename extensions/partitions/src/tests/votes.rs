@@ -10,7 +10,7 @@ use consensus_api::{
     RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
-use super::laws::{History, VOTES};
+use super::properties::{History, VOTES};
 use crate::map::machine::LatestMap;
 
 /// The hard states of a replica: its terms, votes and promises.

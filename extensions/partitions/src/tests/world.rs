@@ -12,8 +12,8 @@ use testkit::hosts::{Boot, Setup, Simulation};
 
 use super::actors::{Actor, all_keys};
 use super::files::Files;
-use super::laws::{ENDS, History, Law};
-use super::storm::Fates;
+use super::nemesis::Fates;
+use super::properties::{ENDS, History, Law};
 use super::votes::Witness;
 use crate::map::placement::Stage;
 use crate::{Error, Key, Map, Partitions, PartitionsConfig};
@@ -98,7 +98,7 @@ impl World {
                 };
                 let actor =
                     Actor { partitions: builder.start()?, process, history, fates, logs: Arc::new(host) };
-                map.get_or_init(|| actor.partitions.site().latest.clone());
+                map.get_or_init(|| actor.partitions.context().latest.clone());
                 if cast.has_clients {
                     tokio::spawn(actor.clone().be_client());
                 }
@@ -138,7 +138,7 @@ impl World {
         let leader = |sim: &Simulation<Actor>| {
             sim.nodes()
                 .into_iter()
-                .find(|host| sim.app(*host).is_some_and(|it| it.partitions.site().leads(group)))
+                .find(|host| sim.app(*host).is_some_and(|it| it.partitions.context().leads(group)))
         };
         self.sim.run_until(PATIENCE, |sim| leader(sim).is_some());
         leader(&self.sim).unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader"))).0
@@ -221,7 +221,7 @@ impl World {
         }
         map.hosts().find_map(|host| {
             let Some(actor) = self.sim.app(host) else { return Some(format!("host {host} is down")) };
-            let site = actor.partitions.site();
+            let context = actor.partitions.context();
             let listed =
                 map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
             let listed: Vec<GroupId> = listed.map(|(group, _)| group).collect();
@@ -230,7 +230,7 @@ impl World {
             }
             let differs = listed.into_iter().find(|group| {
                 let status =
-                    site.replica(*group).map_or_else(|| site.core.status(), |replica| replica.status());
+                    context.replica(*group).map_or_else(|| context.core.status(), |replica| replica.status());
                 let (members, voters) = (status.membership, map.placement(*group).unwrap().hosts());
                 let count = if *group == GroupId::ZERO { map.hosts().count() } else { voters.len() };
                 status.leader.is_none() || members.voters() != voters || members.members().count() != count
@@ -243,10 +243,11 @@ impl World {
     pub(crate) fn state(&self) -> String {
         let mut state = String::new();
         for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
-            let (site, map) = (actor.partitions.site(), actor.partitions.map());
-            writeln!(state, "host {}, {:?}: {map}", site.id, site.exchange.life()).unwrap();
-            let replicas = map.groups().filter_map(|(group, _)| Some((group, site.replica(group)?.status())));
-            for (group, status) in [(GroupId::ZERO, site.core.status())].into_iter().chain(replicas) {
+            let (context, map) = (actor.partitions.context(), actor.partitions.map());
+            writeln!(state, "host {}, {:?}: {map}", context.id, context.rpc.life()).unwrap();
+            let replicas =
+                map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
+            for (group, status) in [(GroupId::ZERO, context.core.status())].into_iter().chain(replicas) {
                 let (members, notes) = (&status.membership, &status.notes);
                 let members = (members.voters(), members.outgoing(), members.learners());
                 writeln!(state, "  group {group}: {status}; {members:?} {:?} {notes:?}", status.stopped)

@@ -1,7 +1,7 @@
 //! [`Coordinator`]: a host's side of the transaction protocol. No other host needs its state, so its crash blocks no transaction.
 
 mod commit;
-mod doubt;
+mod lock_resolution;
 mod outbox;
 mod reading;
 mod sweeper;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_api::Time;
 use futures::future::try_join_all;
 
-use crate::coordinator::doubt::Fate;
+use crate::coordinator::lock_resolution::Fate;
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use testkit::Random;
 
 use super::clients::key;
-use super::stories::SPREAD;
+use super::scripted::SPREAD;
 use super::world::{Ground, HOSTS, Scenario, World};
 use crate::{HybridTime, Table};
 

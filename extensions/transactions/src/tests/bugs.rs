@@ -2,7 +2,7 @@
 
 use super::history::{Breach, Law};
 use super::world::{Ground, simulate};
-use super::{blind_writes, clocks, lagging, scenario, stories, sweeping};
+use super::{blind_writes, clocks, lagging, scenario, scripted, sweeping};
 use crate::mutation::SEEDED;
 use crate::tablet::tests as tablet;
 
@@ -37,23 +37,23 @@ const IN_STORIES: [(&str, fn()); 22] = [
         "coordinator/lagging-replica-awaited",
         lagging::a_lock_that_only_a_lagging_replica_still_has_stops_no_transaction,
     ),
-    ("coordinator/settled-by-the-first", stories::who_is_told_committed_finds_it_in_every_partition),
-    ("coordinator/unfinished-commit-missed", stories::who_is_told_committed_finds_it_in_every_partition),
-    ("outcomes/floor-stays", stories::a_name_tells_the_outcome_on_any_host_until_it_is_too_old),
-    ("outcomes/unsettled-commit-expires", stories::who_is_told_committed_finds_it_in_every_partition),
+    ("coordinator/settled-by-the-first", scripted::who_is_told_committed_finds_it_in_every_partition),
+    ("coordinator/unfinished-commit-missed", scripted::who_is_told_committed_finds_it_in_every_partition),
+    ("outcomes/floor-stays", scripted::a_name_tells_the_outcome_on_any_host_until_it_is_too_old),
+    ("outcomes/unsettled-commit-expires", scripted::who_is_told_committed_finds_it_in_every_partition),
     ("route/split-ignored", lagging::transactions_over_both_halves_go_on_while_the_map_cannot_record_a_split),
     ("sweeper/first-page-only", sweeping::a_dead_home_delays_only_its_own_locks),
     ("sweeper/round-waits-for-all", sweeping::a_dead_home_delays_only_its_own_locks),
     (
         "table/excess-keeps-name",
-        stories::a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name,
+        scripted::a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name,
     ),
     ("tablet/blind-write-ignores-locks", blind_writes::blind_writes_have_one_order_in_all_partitions),
     ("tablet/commit-time-unheard", tablet::readers_share_a_lock_and_a_writer_has_it_alone),
-    ("tablet/late-prepare-locks", stories::a_prepare_and_a_commit_that_come_after_the_abort_do_nothing),
+    ("tablet/late-prepare-locks", scripted::a_prepare_and_a_commit_that_come_after_the_abort_do_nothing),
     (
         "time/any-clock-believed",
-        stories::a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time,
+        scripted::a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time,
     ),
     ("timing/accepted-time-refused", clocks::a_partition_whose_majority_has_jumped_stops_no_host),
     (

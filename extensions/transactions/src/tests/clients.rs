@@ -8,7 +8,7 @@ use testkit::Random;
 use testkit::hosts::Process;
 
 use super::history::{Answer, History, Key, Lists, Operation};
-use super::storm::Fates;
+use super::nemesis::Fates;
 use crate::{Error, HybridTime, Table, Transaction, TransactionName, View};
 
 pub(super) const KEYS: Key = 12;

@@ -7,7 +7,7 @@ use testkit::hosts::WALL_START;
 
 use super::clients::{Failure, Plan, key, lists};
 use super::history::Lists;
-use super::stories::{SECOND, SPREAD, YEAR_MS, all, append, world};
+use super::scripted::{SECOND, SPREAD, YEAR_MS, all, append, world};
 use super::world::{BOUND, Ground, HOSTS, Scenario, World};
 use crate::{Error, HybridTime, TransactionName};
 

@@ -4,8 +4,8 @@ use consensus_api::GroupId;
 use testkit::hosts::{Hindrance, Simulation};
 
 use super::clients::key;
-use super::mischief::Prank;
-use super::stories::{SECOND, all, append, is_finish, once, world};
+use super::faulty_route::Prank;
+use super::scripted::{SECOND, all, append, is_finish, once, world};
 use super::world::{App, Ground};
 
 #[test]

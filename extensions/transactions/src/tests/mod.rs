@@ -5,17 +5,17 @@ mod blind_writes;
 mod bugs;
 mod clients;
 mod clocks;
+mod faulty_route;
 #[path = "../../../../tests/groups/files.rs"]
 mod files;
 mod history;
 mod lagging;
-mod mischief;
 mod model;
-mod stories;
-#[path = "../../../partitions/src/tests/storm.rs"]
-mod storm;
+#[path = "../../../partitions/src/tests/nemesis.rs"]
+mod nemesis;
+mod scripted;
+mod segment_rotation;
 mod sweeping;
-mod turnover;
 mod world;
 
 use std::collections::BTreeSet;
@@ -23,8 +23,8 @@ use std::ops::Range;
 
 use quorate_partitions::{Map, Partition, Partitions};
 
-use self::mischief::{Phase, Prank};
-use self::storm::assert_all_occur;
+use self::faulty_route::{Phase, Prank};
+use self::nemesis::assert_all_occur;
 use self::world::{Ground, Report, Scenario, World, simulate};
 
 fn scenario(ground: Ground, seed: u64) -> Scenario {
@@ -92,7 +92,7 @@ fn all_laws_hold_while_both_halves_of_a_split_are_still_one_tablet() {
         let mut world = World::new(scenario(Ground::Model, seed));
         [2, 6, 10].into_iter().for_each(|at| world.model.begin_split(&clients::key(at)));
         world.start_clients(8);
-        world.storm(30);
+        world.nemesis(30);
         let commits = world.verdict().unwrap_or_else(|breach| panic!("seed {seed}: {breach:?}"));
         assert!(commits >= 10, "{commits} commits prove little");
     }
@@ -129,7 +129,7 @@ fn one_seed_is_one_run() {
     let digest = || {
         let mut world = World::new(scenario(Ground::Raft, 0));
         world.start_clients(8);
-        world.storm(4);
+        world.nemesis(4);
         world.sim.digest()
     };
     assert_eq!(digest(), digest());

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use super::clients::key;
-use super::stories::{SECOND, world};
+use super::scripted::{SECOND, world};
 use super::world::{Ground, Scenario, World};
 use crate::name::Attempt;
 use crate::protocol::{Access, Answer, Command, LEFTOVERS_MAX, Query, Reply, Step};

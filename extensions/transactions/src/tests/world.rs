@@ -15,11 +15,11 @@ use testkit::Random;
 use testkit::hosts::{Boot, BootError, Fault, Process, Setup, Simulation};
 
 use super::clients::{Client, KEYS, Notes, key, lists, stored};
+use super::faulty_route::{Mischief, Phase, Prank, Pranks};
 use super::files::Files;
 use super::history::{Breach, Key, Law, Lists, require};
-use super::mischief::{Mischief, Phase, Prank, Pranks};
 use super::model::Model;
-use super::storm::{Exposed, Fates, Storm, Troubles};
+use super::nemesis::{Exposed, Fates, Storm, Troubles};
 use crate::protocol::{Answer, Leftovers, Query};
 use crate::route::{Freshness, Route, Router};
 use crate::{Error, Table, TableConfig, Tablet};
@@ -177,10 +177,11 @@ impl World {
                     Ground::MultiPaxos => open::<MultiPaxos>(boot, &fates, scenario.is_hashed).await?,
                 };
                 let random = Arc::new(Mutex::new(process.random("mischief")));
-                let mischief = Mischief { route: route.clone(), process: process.clone(), pranks, random };
-                tokio::spawn(mischief.clone().deliver_late(scenario.beat() * 2));
+                let faulty_route =
+                    Mischief { route: route.clone(), process: process.clone(), pranks, random };
+                tokio::spawn(faulty_route.clone().deliver_late(scenario.beat() * 2));
                 let config = scenario.config().seed(Some(process.random("table").next()));
-                let table = Table::start(Box::new(mischief), Arc::new(process.clock()), config)?;
+                let table = Table::start(Box::new(faulty_route), Arc::new(process.clock()), config)?;
                 spawn_clients(&table, &process, &notes, &fates, scenario);
                 Ok(App { table, route, partitions, resting })
             }
@@ -241,7 +242,7 @@ impl World {
     }
 
     /// Runs for `units` time units with faults, splits and moves.
-    pub(super) fn storm(&mut self, beats: u32) -> Report {
+    pub(super) fn nemesis(&mut self, beats: u32) -> Report {
         let (mut report, scenario) = (Report::default(), self.scenario);
         let beat = scenario.beat();
         if scenario.ground == Ground::Model {
@@ -381,7 +382,7 @@ fn may_lie(sim: &mut Simulation<App>, random: &mut Random) -> bool {
 pub(super) fn simulate(scenario: Scenario) -> Result<Report, Breach> {
     let mut world = World::new(scenario);
     world.start_clients(8);
-    let report = world.storm(30);
+    let report = world.nemesis(30);
     let pranks = world.pranks().played.clone();
     Ok(Report { commits: world.verdict()?, pranks, ..report })
 }

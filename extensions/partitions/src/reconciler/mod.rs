@@ -3,7 +3,7 @@
 //! The reconciler has no essential state: its work follows from the map and the groups' logs. The next leader therefore continues after
 //! any crash, and the steps that a deposed leader repeats have no effect.
 
-mod founding;
+mod bootstrap;
 mod members;
 mod split;
 
@@ -18,14 +18,14 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
+use crate::context::Site;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
 use crate::partition::Partition;
 use crate::router::Router;
-use crate::shard::handover::{Progress, Step};
 use crate::shard::request::{Order, Reply, step_bytes};
-use crate::site::Site;
+use crate::shard::transfer::{Progress, Step};
 use crate::timer::unless;
 
 /// Interval at which the membership of each locally led group is compared with the map. A deposed leader may have made a stale change,
@@ -93,16 +93,17 @@ impl Duty {
     }
 
     async fn carry_out<S: Partition>(self, router: Arc<Router<S>>) -> Result<(), Error> {
-        let site = &*router.site;
+        let context = &*router.context;
         match self {
-            Self::Found(group) => founding::report(site, group).await,
-            Self::Refound(group) => founding::replace(site, group).await,
-            Self::Open(group) => founding::open(site, group).await,
+            Self::Found(group) => bootstrap::report(context, group).await,
+            Self::Refound(group) => bootstrap::replace(context, group).await,
+            Self::Open(group) => bootstrap::open(context, group).await,
             Self::Split(group) => split::hand_over(&router, group).await,
-            Self::Members(GroupId::ZERO) => members::align(site, GroupId::ZERO, &site.core).await,
+            Self::Members(GroupId::ZERO) => members::align(context, GroupId::ZERO, &context.core).await,
             Self::Members(group) => {
-                let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
-                members::align(site, group, &replica).await
+                let replica =
+                    context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+                members::align(context, group, &replica).await
             }
         }
     }
@@ -137,13 +138,13 @@ impl<S: Partition> Steward<S> {
 
     /// Runs jobs until the partitions stop.
     pub(crate) async fn run(mut self) -> Result<(), Error> {
-        let site = self.router.site.clone();
-        let mut map = site.known_map(Time::MAX).await?;
-        let (mut audit_at, mut is_outdated) = (site.after(AUDIT_EVERY), true);
+        let context = self.router.context.clone();
+        let mut map = context.known_map(Time::MAX).await?;
+        let (mut audit_at, mut is_outdated) = (context.after(AUDIT_EVERY), true);
         loop {
-            let is_audit = site.clock.now() >= audit_at;
+            let is_audit = context.clock.now() >= audit_at;
             if is_audit {
-                audit_at = site.after(AUDIT_EVERY);
+                audit_at = context.after(AUDIT_EVERY);
             }
             if is_outdated || is_audit {
                 self.review(&map, is_audit);
@@ -151,10 +152,10 @@ impl<S: Partition> Steward<S> {
             self.begin_due();
             // There is no notification of leader changes, so pending jobs are polled.
             let look_at =
-                if self.open.is_empty() { audit_at } else { site.after(site.config.probe_timeout / 8) };
-            let newer = site.map_where(look_at, |newer| newer.epoch() > map.epoch());
+                if self.open.is_empty() { audit_at } else { context.after(context.config.probe_timeout / 8) };
+            let newer = context.map_where(look_at, |newer| newer.epoch() > map.epoch());
             let ended = unless(self.next_ends(), newer).await.transpose()?.is_none();
-            let latest = site.latest.get();
+            let latest = context.latest.get();
             is_outdated = ended
                 || latest.epoch() > map.epoch()
                 || self.open.contains_key(&Duty::Members(GroupId::ZERO));
@@ -163,14 +164,14 @@ impl<S: Partition> Steward<S> {
     }
 
     fn review(&mut self, map: &Map, is_audit: bool) {
-        let site = &*self.router.site;
+        let context = &*self.router.context;
         let mut duties = Duty::all_in(map);
         let is_suspect = |group: GroupId| is_audit || self.open.contains_key(&Duty::Members(group));
         for (group, placement) in map.groups().filter(|(_, placement)| placement.stage != Stage::Founding) {
             let status = match group {
-                GroupId::ZERO => Some(site.core.status()),
-                _ if placement.is_settled() && is_suspect(group) && site.leads(group) => {
-                    site.replica(group).map(|replica| replica.status())
+                GroupId::ZERO => Some(context.core.status()),
+                _ if placement.is_settled() && is_suspect(group) && context.leads(group) => {
+                    context.replica(group).map(|replica| replica.status())
                 }
                 _ => None,
             };
@@ -180,10 +181,10 @@ impl<S: Partition> Steward<S> {
                 duties.insert(Duty::Members(group));
             }
         }
-        duties.retain(|duty| map.placement(duty.led_by()).is_some_and(|led| led.has_replica_on(site.id)));
+        duties.retain(|duty| map.placement(duty.led_by()).is_some_and(|led| led.has_replica_on(context.id)));
         let due = |duty: Duty| match (self.open.get(&duty), duty) {
             (Some(due), _) => *due,
-            (None, Duty::Refound(_)) => site.after(site.config.founding_timeout),
+            (None, Duty::Refound(_)) => context.after(context.config.founding_timeout),
             (None, _) => Time::ZERO,
         };
         self.open = duties.into_iter().map(|duty| (duty, due(duty))).collect();
@@ -192,21 +193,21 @@ impl<S: Partition> Steward<S> {
 
     /// Starts the due jobs, longest waiting first, so that failing jobs do not starve others.
     fn begin_due(&mut self) {
-        let site = &*self.router.site;
-        let now = site.clock.now();
+        let context = &*self.router.context;
+        let now = context.clock.now();
         let due = self.open.iter().filter(|(duty, due)| **due <= now && !self.running.contains(duty));
         let mut due: Vec<(Time, Duty)> = due.map(|(duty, due)| (*due, *duty)).collect();
         // A split that was attempted before has priority: it may have sealed its half.
         due.sort_unstable_by_key(|&(due, duty)| {
             (!matches!(duty, Duty::Split(_)) || due == Time::ZERO, due, duty)
         });
-        let mut rooms = [site.config.changes_max, site.config.changes_max, SMALL_DUTIES_MAX];
+        let mut rooms = [context.config.changes_max, context.config.changes_max, SMALL_DUTIES_MAX];
         for duty in &self.running {
             rooms[duty.queue() as usize] -= 1;
         }
         for (_, duty) in due {
             let room = &mut rooms[duty.queue() as usize];
-            if *room > 0 && site.leads(duty.led_by()) {
+            if *room > 0 && context.leads(duty.led_by()) {
                 *room -= 1;
                 self.running.insert(duty);
                 self.work
@@ -225,21 +226,21 @@ impl<S: Partition> Steward<S> {
     }
 
     fn ended(&mut self, (duty, outcome): (Duty, Result<(), Error>)) {
-        let site = &*self.router.site;
+        let context = &*self.router.context;
         self.running.remove(&duty);
-        self.open.entry(duty).and_modify(|due| *due = site.after(site.config.probe_timeout / 8));
+        self.open.entry(duty).and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
         if let Err(obstacle) = outcome
             && self.obstacles.insert(duty, obstacle.clone()).as_ref() != Some(&obstacle)
         {
-            tracing::info!(host = site.id.0, "the attempt to {duty} is repeated: {obstacle}");
+            tracing::info!(host = context.id.0, "the attempt to {duty} is repeated: {obstacle}");
         }
     }
 }
 
 /// Proposes a step through the local replica of `group`.
-async fn take_step<S: Partition>(site: &Site<S>, group: GroupId, step: Step) -> Result<Progress, Error> {
+async fn take_step<S: Partition>(context: &Site<S>, group: GroupId, step: Step) -> Result<Progress, Error> {
     let order = step_bytes(&step).and_then(Order::<S::Command>::decode).map_err(Error::unreadable)?;
-    progress_of(site.execute(group, order).await?)
+    progress_of(context.execute(group, order).await?)
 }
 
 fn progress_of<T>(reply: Reply<T>) -> Result<Progress, Error> {

@@ -66,7 +66,7 @@ pub(super) fn old_map<E: Tested>() -> Breaches {
     for (host, old) in [(2, &first), (5, &first), (2, &second), (5, &second)] {
         let old = old.clone();
         outcomes.push(world.must(host, async move |actor| {
-            let rewind = || actor.partitions.site().latest.rewind(old.clone());
+            let rewind = || actor.partitions.context().latest.rewind(old.clone());
             rewind();
             actor.read("m".into()).await?;
             rewind();
@@ -100,7 +100,7 @@ pub(super) fn lagging_member<E: Tested>() -> Breaches {
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.write_all(3);
-    let lower = world.sim.app(3).unwrap().partitions.site().replica(world.group_of("a")).unwrap();
+    let lower = world.sim.app(3).unwrap().partitions.context().replica(world.group_of("a")).unwrap();
     let held = world.must(3, async move |_| Ok(lower.read(|shard| shard.span().cloned()).await?));
     assert_eq!(held.unwrap().to_string(), r#""".."i""#);
     world.finish()
@@ -110,7 +110,7 @@ pub(super) fn idle_founder<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(19, Cast::quiet(3));
     let first = world.split_until(1, "i", Stage::Founding);
     let actor = world.sim.app(3).unwrap();
-    assert!(world.sim.run_until(SECOND, |_| actor.partitions.site().replica(first).is_some()));
+    assert!(world.sim.run_until(SECOND, |_| actor.partitions.context().replica(first).is_some()));
     drop(actor);
     world.on(3, async move |actor| actor.lose_log(first).await);
     let breaches = world.finish();
@@ -124,7 +124,7 @@ fn until_sealed(world: &mut World) -> u64 {
     let (old, heir) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
     let leader = world.leader_of(old);
     world.must(leader, async move |actor| {
-        let replica = actor.partitions.site().replica(old).unwrap();
+        let replica = actor.partitions.context().replica(old).unwrap();
         while replica.read(move |shard| shard.sealed_for(heir).unwrap().is_none()).await? {}
         Ok(())
     });
@@ -137,7 +137,7 @@ pub(super) fn blackout_with_a_sealed_half<E: Tested>() -> Breaches {
     let old = world.group_of("a");
     let snapshots = [1, 2, 3].map(|host| {
         world.sim.spawn(host, async move |actor, _| {
-            let replica = actor.partitions.site().replica(old).unwrap();
+            let replica = actor.partitions.context().replica(old).unwrap();
             replica.read(|_| ()).await?;
             replica.take_snapshot().await
         })
@@ -154,7 +154,7 @@ pub(super) fn deposed_amid_a_split<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(5, Cast::busy(3));
     let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
     world.must(leader, async move |actor| {
-        Ok(actor.partitions.site().replica(old).unwrap().transfer_leadership(None).await?)
+        Ok(actor.partitions.context().replica(old).unwrap().transfer_leadership(None).await?)
     });
     assert_eq!(world.map(leader).partitions().len(), 1, "the split is under way");
     world.sim.run_for(2 * SECOND);
@@ -230,8 +230,8 @@ pub(super) fn late_map() -> Breaches {
     let group = world.group_of("a");
     world.must(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
     world.must(1, async move |Actor { partitions, .. }| {
-        partitions.site().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
-        Ok(partitions.site().core.transfer_leadership(Some(NodeId(3))).await?)
+        partitions.context().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
+        Ok(partitions.context().core.transfer_leadership(Some(NodeId(3))).await?)
     });
     world.sim.sever(3, 4);
     world.must(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
@@ -239,7 +239,7 @@ pub(super) fn late_map() -> Breaches {
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 2, 4).await);
     world.sim.run_for(2 * SECOND);
     assert!(world.map(4).epoch() < without_it.epoch(), "{}", world.state());
-    world.on(4, async |actor| actor.partitions.site().latest.offer(without_it));
+    world.on(4, async |actor| actor.partitions.context().latest.offer(without_it));
     world.sim.run_for(SECOND);
     world.sim.heal();
     world.sim.run_for(5 * SECOND);
@@ -256,7 +256,7 @@ pub(super) fn learner_without_its_log<E: Tested>() -> Breaches {
     let mut world = World::filled::<E>(14, Cast::quiet(4));
     let group = world.group_of("a");
     let leader = world.leader_of(group);
-    let replica = world.sim.app(leader).unwrap().partitions.site().replica(group).unwrap();
+    let replica = world.sim.app(leader).unwrap().partitions.context().replica(group).unwrap();
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
     assert!(world.sim.run_until(5 * SECOND, |_| replica.status().membership.store(NodeId(4)).is_some()));
     world.sim.isolate(4);
@@ -364,7 +364,7 @@ fn a_command_for_a_replica_on_the_same_host_sends_no_frame_of_its_own() {
                     partitions.propose(command).await?;
                 } else {
                     let order = command_bytes(&command).and_then(Order::decode).unwrap();
-                    partitions.site().replica(group).unwrap().propose(order).await?;
+                    partitions.context().replica(group).unwrap().propose(order).await?;
                 }
             }
             Ok(())

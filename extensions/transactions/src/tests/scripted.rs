@@ -8,8 +8,8 @@ use consensus_api::{LogTime, Raw};
 use testkit::hosts::WALL_START;
 
 use super::clients::{Failure, KEYS, Plan, key, lists};
+use super::faulty_route::Prank;
 use super::history::{Breach, Law, Lists};
-use super::mischief::Prank;
 use super::world::{BOUND, Ground, HOSTS, Scenario, World};
 use crate::protocol::{Chore, Command, Leftovers, Reply, Step, Verdict};
 use crate::{

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use storage_file::faulty::Operation;
 
-use super::stories::SECOND;
+use super::scripted::SECOND;
 use super::world::{Ground, Scenario, World};
 
 const STEP: Duration = Duration::from_millis(1);

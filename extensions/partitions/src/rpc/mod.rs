@@ -2,7 +2,7 @@
 //!
 //! A call is resent with the same id until a response arrives. The receiving host deduplicates commands.
 
-pub(crate) mod ledger;
+pub(crate) mod dedup;
 pub(crate) mod message;
 #[cfg(test)]
 mod tests;
@@ -19,7 +19,7 @@ use consensus_api::{
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::exchange::message::{CallId, Head, Kind, Life, Presence};
+use crate::rpc::message::{CallId, Head, Kind, Life, Presence};
 use crate::timer::{sleep_until, unless};
 
 /// Time for which an unresponsive host is tried last, in multiples of `probe_timeout`.

@@ -4,16 +4,16 @@
 use consensus_api::{GroupId, Membership, NodeId, StateMachine};
 use node::{Node, StoreRefusal};
 
+use crate::context::Site;
 use crate::error::Error;
-use crate::exchange::message::Presence;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Placement;
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::shard::handover::Step;
-use crate::site::Site;
-use crate::steward::take_step;
+use crate::reconciler::take_step;
+use crate::rpc::message::Presence;
+use crate::shard::transfer::Step;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MemberStep {
@@ -44,17 +44,18 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
 /// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
 /// change, which the next audit reverts.
 pub(super) async fn align<S: Partition, M: StateMachine>(
-    site: &Site<S>,
+    context: &Site<S>,
     group: GroupId,
     replica: &Node<M>,
 ) -> Result<(), Error> {
-    while site.leads(group) {
-        let map = site.current_map().await?;
+    while context.leads(group) {
+        let map = context.current_map().await?;
         let members = replica.members().await?;
         if members.is_joint() {
             return Err(Error::unavailable("a change of members is under way"));
         }
-        if let Some(host) = without_its_log(site, group, &members, &replica.status().refused_stores).await {
+        if let Some(host) = without_its_log(context, group, &members, &replica.status().refused_stores).await
+        {
             tracing::warn!("host {host} has lost its log of group {group}; it is removed, and added again");
             replica.remove(host).await?;
             continue;
@@ -64,10 +65,10 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
             steps.clear();
         }
         if steps.is_empty() {
-            return report(site, &map, group, replica, &members).await;
+            return report(context, &map, group, replica, &members).await;
         }
         loop {
-            let step = first_possible(site, &map, group, &steps).await?;
+            let step = first_possible(context, &map, group, &steps).await?;
             steps.retain(|other| *other != step);
             match change(&map, group, replica, &members, step).await {
                 // A host that cannot be added, for example because of its address, must not block other changes.
@@ -82,13 +83,13 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
 /// Returns a member that the group rejects because its `StoreId` differs from the recorded id. Confirms this with the host, because late
 /// frames from a removed replica are rejected in the same way.
 async fn without_its_log<S: Partition>(
-    site: &Site<S>,
+    context: &Site<S>,
     group: GroupId,
     members: &Membership,
     refusals: &[StoreRefusal],
 ) -> Option<NodeId> {
     for refusal in refusals.iter().filter(|refusal| members.store(refusal.node) == Some(refusal.known)) {
-        let presence = site.presence_at(refusal.node, group).await;
+        let presence = context.presence_at(refusal.node, group).await;
         if presence.is_some_and(|presence| presence.lacks_log == Some(refusal.known.0)) {
             return Some(refusal.node);
         }
@@ -98,7 +99,7 @@ async fn without_its_log<S: Partition>(
 
 /// Returns the first step whose host is ready. A new host serves no calls before it has the map, so it is added to group 0 without a probe.
 async fn first_possible<S: Partition>(
-    site: &Site<S>,
+    context: &Site<S>,
     map: &Map,
     group: GroupId,
     steps: &[MemberStep],
@@ -110,7 +111,7 @@ async fn first_possible<S: Partition>(
             MemberStep::Add(host) | MemberStep::Promote(host) => host,
             MemberStep::Demote(_) | MemberStep::Remove(_) => return Ok(step),
         };
-        if site.presence_at(host, group).await.is_some_and(|presence| is_ready(presence, map, group)) {
+        if context.presence_at(host, group).await.is_some_and(|presence| is_ready(presence, map, group)) {
             return Ok(step);
         }
         awaited.push(host.to_string());
@@ -156,7 +157,7 @@ async fn change<M: StateMachine>(
 /// Reports the move as complete, after which hosts remove their logs. An engine may use an uncommitted membership, so a barrier entry
 /// is committed first.
 async fn report<S: Partition, M: StateMachine>(
-    site: &Site<S>,
+    context: &Site<S>,
     map: &Map,
     group: GroupId,
     replica: &Node<M>,
@@ -166,10 +167,10 @@ async fn report<S: Partition, M: StateMachine>(
         return Ok(());
     };
     if group != GroupId::ZERO {
-        take_step(site, group, Step::Mark).await?;
+        take_step(context, group, Step::Mark).await?;
     }
     if replica.members().await?.has_same_members(members) {
-        site.change(Change::Settled { group, epoch: placement.epoch }).await?;
+        context.change(Change::Settled { group, epoch: placement.epoch }).await?;
     }
     Ok(())
 }

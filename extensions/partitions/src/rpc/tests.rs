@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use consensus_api::Prng;
 
-use super::ledger::{ANSWER_BYTES_MAX, Admission, CALLS_MAX, Ledger};
+use super::dedup::{ANSWER_BYTES_MAX, Admission, CALLS_MAX, Ledger};
 use super::*;
 
 const CALLER: NodeId = NodeId(1);
@@ -20,13 +20,13 @@ fn answer_to(from: NodeId, id: CallId) -> Frame {
 #[test]
 fn no_call_is_new_twice_and_none_gets_the_answer_of_another() {
     for seed in 0..50 {
-        let (mut ledger, mut dice) = (Ledger::default(), Prng(seed));
+        let (mut dedup, mut dice) = (Ledger::default(), Prng(seed));
         let (mut taken, mut repeated) = (BTreeSet::new(), 0);
         for time in 0..400 {
             let (from, life, number) =
                 (NodeId(dice.below(2)), (time + dice.below(40)) / 150, time / 10 + dice.below(8));
             let call = id(life, number);
-            match ledger.admit(from, call, number.saturating_sub(dice.below(20))) {
+            match dedup.admit(from, call, number.saturating_sub(dice.below(20))) {
                 Admission::New => assert!(taken.insert((from, life, number)), "seed {seed}"),
                 Admission::Answered(answer) => {
                     assert_eq!(answer, answer_to(from, call));
@@ -35,7 +35,7 @@ fn no_call_is_new_twice_and_none_gets_the_answer_of_another() {
                 Admission::Ignored => {}
             }
             if let Some(&(from, life, number)) = taken.iter().nth(dice.below(taken.len() as u64) as usize) {
-                ledger.answered(from, id(life, number), &answer_to(from, id(life, number)));
+                dedup.answered(from, id(life, number), &answer_to(from, id(life, number)));
             }
         }
         assert!(taken.len() > 20 && repeated > 0, "seed {seed}: too little has happened");
@@ -44,18 +44,18 @@ fn no_call_is_new_twice_and_none_gets_the_answer_of_another() {
 
 #[test]
 fn what_is_beyond_the_limits_is_forgotten_and_then_ignored() {
-    let mut ledger = Ledger::default();
+    let mut dedup = Ledger::default();
     let large = Frame { head: Bytes::new(), body: vec![0; ANSWER_BYTES_MAX].into() };
     for number in 0..2 {
-        assert_eq!(ledger.admit(CALLER, id(1, number), 0), Admission::New);
-        ledger.answered(CALLER, id(1, number), &large);
+        assert_eq!(dedup.admit(CALLER, id(1, number), 0), Admission::New);
+        dedup.answered(CALLER, id(1, number), &large);
     }
-    assert!(matches!(ledger.admit(CALLER, id(1, 0), 0), Admission::Answered(_)));
-    assert!(matches!(ledger.admit(CALLER, id(1, 1), 0), Admission::Ignored));
-    assert!((2..=CALLS_MAX as u64).all(|number| ledger.admit(CALLER, id(1, number), 0) == Admission::New));
-    assert!(matches!(ledger.admit(CALLER, id(1, 0), 0), Admission::Ignored));
-    ledger.answered(CALLER, id(1, 2), &large);
-    assert!(matches!(ledger.admit(CALLER, id(1, 2), 0), Admission::Answered(_)), "its room is free again");
+    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Answered(_)));
+    assert!(matches!(dedup.admit(CALLER, id(1, 1), 0), Admission::Ignored));
+    assert!((2..=CALLS_MAX as u64).all(|number| dedup.admit(CALLER, id(1, number), 0) == Admission::New));
+    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Ignored));
+    dedup.answered(CALLER, id(1, 2), &large);
+    assert!(matches!(dedup.admit(CALLER, id(1, 2), 0), Admission::Answered(_)), "its room is free again");
 }
 
 #[test]

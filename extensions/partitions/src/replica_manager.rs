@@ -11,23 +11,23 @@ use consensus_api::{GroupId, StartError, Time};
 use futures::future::OptionFuture;
 use node::{Choice, GroupBuilder, Host};
 
+use crate::context::Site;
 use crate::error::Error;
-use crate::exchange::message::Life;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::layout::Layout;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::rpc::message::Life;
 use crate::shard::{Factory, Shard};
-use crate::site::Site;
 use crate::timer::sleep;
 
 /// A function that applies the user's options to a group before the group starts.
 pub(crate) type Tuning<M, D, E> = Box<dyn Fn(GroupBuilder<M, D, E>) -> GroupBuilder<M, D, E> + Send + Sync>;
 
 pub(crate) struct Keeper<S: Partition, D, E> {
-    pub(crate) site: Arc<Site<S>>,
+    pub(crate) context: Arc<Site<S>>,
     pub(crate) host: Host<D, E>,
     pub(crate) factory: Factory<S>,
     pub(crate) tuning: Tuning<Shard<S>, D, E>,
@@ -39,39 +39,39 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
     /// Applies each new map until the partitions stop.
     pub(crate) async fn run(mut self, layout: Option<Layout>) -> Result<(), Error> {
         self.announce(layout).await?;
-        let site = self.site.clone();
+        let context = self.context.clone();
         loop {
             let retry_at =
-                if self.failing.is_empty() { Time::MAX } else { site.after(site.config.probe_timeout) };
-            site.map_where(retry_at, |map| map.epoch() > site.kept.load(Ordering::Acquire)).await?;
-            let map = site.latest.get();
+                if self.failing.is_empty() { Time::MAX } else { context.after(context.config.probe_timeout) };
+            context.map_where(retry_at, |map| map.epoch() > context.kept.load(Ordering::Acquire)).await?;
+            let map = context.latest.get();
             self.keep(&map).await;
-            site.kept.store(map.epoch(), Ordering::Release);
+            context.kept.store(map.epoch(), Ordering::Release);
         }
     }
 
     /// Records this start in the map's log. The entry identifies this incarnation of the host. Once it is applied, the local map is current.
     async fn announce(&self, layout: Option<Layout>) -> Result<(), Error> {
-        let site = &*self.site;
+        let context = &*self.context;
         let entry = loop {
-            match site.core.propose_indexed(Change::Started(layout.clone())).await {
+            match context.core.propose_indexed(Change::Started(layout.clone())).await {
                 Ok((entry, outcome)) => break outcome.map(|()| entry)?,
                 Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
-                Err(_) => sleep(&*site.clock, site.config.probe_timeout / 4).await,
+                Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
             }
         };
-        if layout.is_some_and(|layout| !layout.fits(&site.latest.get())) {
+        if layout.is_some_and(|layout| !layout.fits(&context.latest.get())) {
             tracing::warn!("this host was given other partitions than the map has; those of the map count");
         }
-        site.exchange.begin(Life(entry.0));
-        site.latest.wake();
+        context.rpc.begin(Life(entry.0));
+        context.latest.wake();
         Ok(())
     }
 
     async fn keep(&mut self, map: &Map) {
-        let (me, mut failures) = (self.site.id, Vec::new());
+        let (me, mut failures) = (self.context.id, Vec::new());
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
-            if placement.has_replica_on(me) && self.site.replica(group).is_none() {
+            if placement.has_replica_on(me) && self.context.replica(group).is_none() {
                 if mutated("keeper/new-group-begun-anew") {
                     let is_new = placement.stage == Stage::Opening;
                     OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
@@ -85,7 +85,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
         for group in
             self.host.groups().into_iter().filter(|group| map.has_numbered(*group) && !is_listed(*group))
         {
-            let replica = self.site.replicas_mut().remove(&group);
+            let replica = self.context.replicas_mut().remove(&group);
             failures.extend(self.host.remove(group).await.err().map(|error| (group, error.to_string())));
             drop(replica);
         }
@@ -101,9 +101,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
         let builder = self.host.group(group, placement.founders(), Shard::new(self.factory.clone()));
         let builder = (self.tuning)(builder);
         // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
-        let founds = placement.stage == Stage::Founding && placement.is_settled_on(self.site.id);
+        let founds = placement.stage == Stage::Founding && placement.is_settled_on(self.context.id);
         let replica = if founds { builder.start() } else { builder.join().start() }?;
-        self.site.replicas_mut().insert(group, replica.of_any_engine());
+        self.context.replicas_mut().insert(group, replica.of_any_engine());
         Ok(())
     }
 }

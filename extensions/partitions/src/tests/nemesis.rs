@@ -331,10 +331,10 @@ impl<'a, A: Exposed> Storm<'a, A> {
 
     /// Pauses the clients until a group quiesces, and then injects network faults.
     fn storm_at_rest(&mut self) {
-        let rests = |storm: &Self| {
-            well(storm.sim)
+        let rests = |nemesis: &Self| {
+            well(nemesis.sim)
                 .into_iter()
-                .filter_map(|host| storm.sim.app(host))
+                .filter_map(|host| nemesis.sim.app(host))
                 .any(|app| app.groups_resting() > 0)
         };
         self.fates.state().is_lull = true;
@@ -356,7 +356,7 @@ impl<'a, A: Exposed> Storm<'a, A> {
         });
         self.changes.push((Trouble::Lag, change));
         // With one member receiving no frames, almost any other fault would block the split until that member recovers.
-        self.wait(LONG, |storm| storm.changes.last().is_some_and(|(_, change)| change.is_over()));
+        self.wait(LONG, |nemesis| nemesis.changes.last().is_some_and(|(_, change)| change.is_over()));
         Some(())
     }
 

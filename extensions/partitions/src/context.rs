@@ -11,12 +11,12 @@ use node::Node;
 
 use crate::config::PartitionsConfig;
 use crate::error::Error;
-use crate::exchange::Exchange;
-use crate::exchange::message::Presence;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::partition::Partition;
+use crate::rpc::Exchange;
+use crate::rpc::message::Presence;
 use crate::shard::Shard;
 use crate::shard::request::{Reply, Request};
 use crate::timer::{sleep_until, unless};
@@ -30,7 +30,7 @@ pub(crate) struct Site<S: Partition> {
     /// This host's replica of group 0.
     pub(crate) core: Node<MapMachine>,
     pub(crate) latest: Arc<LatestMap>,
-    pub(crate) exchange: Exchange,
+    pub(crate) rpc: Exchange,
     pub(crate) replicas: RwLock<Replicas<S>>,
     /// The epoch of the last map that the replica manager has applied.
     pub(crate) kept: AtomicU64,
@@ -71,7 +71,7 @@ impl<S: Partition> Site<S> {
         if host == self.id {
             return Some(self.presence(group));
         }
-        self.exchange.probe(host, group).await.ok().map(|(_, presence)| presence)
+        self.rpc.probe(host, group).await.ok().map(|(_, presence)| presence)
     }
 
     /// Returns the `hosts` that respond, and whose state of `group` satisfies `holds`.
@@ -125,7 +125,7 @@ impl<S: Partition> Site<S> {
                 return Err(Error::Stopped);
             }
             // Read the incarnation first, so that the map is no older than this start.
-            if let Some(map) = self.exchange.life().map(|_| self.latest.get()).filter(|map| holds(map)) {
+            if let Some(map) = self.rpc.life().map(|_| self.latest.get()).filter(|map| holds(map)) {
                 return Ok(Some(map));
             }
             if self.clock.now() >= deadline {

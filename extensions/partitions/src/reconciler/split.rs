@@ -9,23 +9,23 @@ use crate::map::placement::Stage;
 use crate::map::{Map, Split};
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::reconciler::{progress_of, take_step};
 use crate::router::Router;
-use crate::shard::handover::{Parcel, Progress, Step};
 use crate::shard::request::{Order, step_bytes};
+use crate::shard::transfer::{Parcel, Progress, Step};
 use crate::span::Span;
-use crate::steward::{progress_of, take_step};
 
 /// Bytes reserved in a command for the metadata of a chunk: 2 keys and some integers.
 const PIECE_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
 
 pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) -> Result<(), Error> {
-    let (site, map) = (&*router.site, router.site.latest.get());
+    let (context, map) = (&*router.context, router.context.latest.get());
     let Some(partition) = map.partition_in(group) else { return Ok(()) };
     // A bootstrapping group may still be abandoned, which would lose the half.
     let split = partition.split.clone().filter(|split| map.stage(split.group) == Some(Stage::Opening));
     let Some(Split { at, group: heir }) = split else { return Ok(()) };
     let Some((_, upper)) = partition.span.cut(&at) else { return Ok(()) };
-    let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    let replica = context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
     let (version, span) = replica.read(|shard| (shard.version(), shard.span().cloned())).await?;
     // The old group serves the upper half until the new group has all its voters. A sealed half is unavailable, and must not wait.
     let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
@@ -36,11 +36,11 @@ pub(super) async fn hand_over<S: Partition>(router: &Router<S>, group: GroupId) 
     if version > 0 {
         send_step(router, heir, &Step::Require(version)).await?;
     }
-    if take_step(site, group, Step::Seal { at, to: heir }).await? == Progress::Sealed {
+    if take_step(context, group, Step::Seal { at, to: heir }).await? == Progress::Sealed {
         carry_over(router, group, heir, upper).await?;
-        take_step(site, group, Step::Release(heir)).await?;
+        take_step(context, group, Step::Release(heir)).await?;
     }
-    site.change(Change::Opened(heir)).await
+    context.change(Change::Opened(heir)).await
 }
 
 /// Sends the sealed half to the new group in chunks. Returns `Ok` only once the new group has opened.
@@ -50,18 +50,18 @@ async fn carry_over<S: Partition>(
     heir: GroupId,
     upper: Span,
 ) -> Result<(), Error> {
-    let site = &*router.site;
-    let replica = site.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    let context = &*router.context;
+    let replica = context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
     let sealed = replica.read(move |shard| shard.sealed_for(heir)).await?;
     let sealed =
         sealed.map_err(|failure| Error::refused(format!("the half cannot be written: {failure}")))?;
     let (version, bytes) = sealed.ok_or_else(|| Error::unavailable("another host has released the half"))?;
     let parcel = Parcel::of(upper, version, &bytes);
     let room = replica.command_bytes_max().saturating_sub(PIECE_OVERHEAD_BYTES);
-    let piece_bytes = site.config.piece_bytes_max.min(room).max(1);
+    let piece_bytes = context.config.piece_bytes_max.min(room).max(1);
     // The first chunk is empty: its response gives the offset that an earlier attempt has reached.
     let (mut offset, mut piece) = (0, Bytes::new());
-    while site.leads(group) {
+    while context.leads(group) {
         let step = Step::Take { parcel: parcel.clone(), offset, bytes: piece };
         let Progress::Wants(next) = send_step(router, heir, &step).await? else { return Ok(()) };
         if mutated("steward/released-too-early") {
@@ -75,8 +75,8 @@ async fn carry_over<S: Partition>(
 
 /// Proposes a step to `group` through a local or remote replica.
 async fn send_step<S: Partition>(router: &Router<S>, group: GroupId, step: &Step) -> Result<Progress, Error> {
-    let (site, bytes) = (&*router.site, step_bytes(step).map_err(Error::unreadable)?);
+    let (context, bytes) = (&*router.context, step_bytes(step).map_err(Error::unreadable)?);
     let order = Order::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;
-    let (map, deadline) = (site.latest.get(), site.after(site.config.request_deadline));
+    let (map, deadline) = (context.latest.get(), context.after(context.config.request_deadline));
     progress_of(router.ask(&map, group, order, &bytes, deadline).await?)
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Frame, NodeId};
 
-use crate::exchange::message::{CallId, Life};
 use crate::mutation::mutated;
+use crate::rpc::message::{CallId, Life};
 
 /// Maximum number of commands recorded for one caller.
 pub(super) const CALLS_MAX: usize = 1 << 16;
