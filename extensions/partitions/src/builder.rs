@@ -10,16 +10,16 @@ use node::{Choice, Host};
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::handle::Partitions;
 use crate::key::Key;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::partition::Partition;
-use crate::reconciler::Steward;
-use crate::replica_manager::{Keeper, Tuning};
+use crate::reconciler::Reconciler;
+use crate::replica_manager::{Configure, ReplicaManager};
 use crate::router::Router;
-use crate::rpc::Exchange;
+use crate::rpc::Rpc;
 use crate::server::Server;
 use crate::shard::{Factory, Shard};
 use crate::timer::unless;
@@ -54,8 +54,8 @@ impl<S: Partition> Partitions<S> {
             copies: None,
             joins: false,
             config: PartitionsConfig::default(),
-            core_tuning: Box::new(|core| core),
-            tuning: Box::new(|shard| shard),
+            configure_map: Box::new(|map_replica| map_replica),
+            configure_shard: Box::new(|shard| shard),
         }
     }
 }
@@ -70,8 +70,8 @@ pub struct PartitionsBuilder<S, D, E> {
     copies: Option<usize>,
     joins: bool,
     config: PartitionsConfig,
-    core_tuning: Tuning<MapMachine, D, E>,
-    tuning: Tuning<Shard<S>, D, E>,
+    configure_map: Configure<MapMachine, D, E>,
+    configure_shard: Configure<Shard<S>, D, E>,
 }
 
 impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
@@ -128,9 +128,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     where
         E: Engine<Options: Sync>,
     {
-        let of_core = options.clone();
-        self.core_tuning = Box::new(move |core| core.engine_options(of_core.clone()));
-        self.tuning = Box::new(move |shard| shard.engine_options(options.clone()));
+        let map_options = options.clone();
+        self.configure_map = Box::new(move |map_replica| map_replica.engine_options(map_options.clone()));
+        self.configure_shard = Box::new(move |shard| shard.engine_options(options.clone()));
         self
     }
 
@@ -142,35 +142,52 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         self.config.check()?;
         let layout = self.layout()?;
-        let Self { host, factory, config, core_tuning, tuning, .. } = self;
+        let Self { host, factory, config, configure_map, configure_shard, .. } = self;
         if factory().applied().is_some() {
             let problem = "keeps its state on a disk of its own, which partitions cannot move or split";
             return Err(OptionError::new("state machine", problem).into());
         }
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
-        let rpc = Exchange::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
+        let rpc = Rpc::new(host.channel(CHANNEL)?, clock.clone(), config.probe_timeout);
         let voters = layout.as_ref().map_or(&[][..], Layout::map_voters);
-        let core =
-            core_tuning(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
-        let core = if voters.contains(&id) { core.start() } else { core.join().start() }?.of_any_engine();
-        if core.status().engine == LEADERLESS {
+        let map_replica =
+            configure_map(host.group(GroupId::ZERO, voters.iter().copied(), MapMachine::new(latest.clone())));
+        let map_replica =
+            if voters.contains(&id) { map_replica.start() } else { map_replica.join().start() }?
+                .of_any_engine();
+        if map_replica.status().engine == LEADERLESS {
             let problem = "has no leader, which splits and moves need; choose Raft or Multi-Paxos";
             return Err(OptionError::new("engine", problem).into());
         }
-        let (replicas, kept, is_stopped) = Default::default();
-        let context = Arc::new(Site { id, clock, config, core, latest, rpc, replicas, kept, is_stopped });
+        let (replicas, applied_epoch, is_stopped) = Default::default();
+        let context = Arc::new(HostContext {
+            id,
+            clock,
+            config,
+            map_replica,
+            latest,
+            rpc,
+            replicas,
+            applied_epoch,
+            is_stopped,
+        });
         let router = Arc::new(Router::new(context.clone()));
-        let replica_manager =
-            Keeper { context: context.clone(), host, factory, tuning, failing: BTreeSet::new() };
-        let (server, reconciler) = (Server::new(context.clone()), Steward::new(router.clone()));
-        let keeps = async move {
-            unless(context.core.run_until(pending::<()>()), replica_manager.run(layout)).await;
+        let replica_manager = ReplicaManager {
+            context: context.clone(),
+            host,
+            factory,
+            configure_shard,
+            failing: BTreeSet::new(),
+        };
+        let (server, reconciler) = (Server::new(context.clone()), Reconciler::new(router.clone()));
+        let manage_replicas = async move {
+            unless(context.map_replica.run_until(pending::<()>()), replica_manager.run(layout)).await;
             context.stop();
         };
-        let stewards = async move { _ = reconciler.run().await };
+        let reconcile = async move { _ = reconciler.run().await };
         Ok(Partitions::new(
             router,
-            vec![runtime.spawn(server.run()), runtime.spawn(keeps), runtime.spawn(stewards)],
+            vec![runtime.spawn(server.run()), runtime.spawn(manage_replicas), runtime.spawn(reconcile)],
         ))
     }
 

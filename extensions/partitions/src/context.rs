@@ -15,7 +15,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::partition::Partition;
-use crate::rpc::Exchange;
+use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
 use crate::shard::Shard;
 use crate::shard::request::{Reply, Request};
@@ -23,21 +23,22 @@ use crate::timer::{sleep_until, unless};
 
 pub(crate) type Replicas<S> = BTreeMap<GroupId, Node<Shard<S>>>;
 
-pub(crate) struct Site<S: Partition> {
+/// The state that the tasks of one host's partitions share.
+pub(crate) struct HostContext<S: Partition> {
     pub(crate) id: NodeId,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: PartitionsConfig,
     /// This host's replica of group 0.
-    pub(crate) core: Node<MapMachine>,
+    pub(crate) map_replica: Node<MapMachine>,
     pub(crate) latest: Arc<LatestMap>,
-    pub(crate) rpc: Exchange,
+    pub(crate) rpc: Rpc,
     pub(crate) replicas: RwLock<Replicas<S>>,
     /// The epoch of the last map that the replica manager has applied.
-    pub(crate) kept: AtomicU64,
+    pub(crate) applied_epoch: AtomicU64,
     pub(crate) is_stopped: AtomicBool,
 }
 
-impl<S: Partition> Site<S> {
+impl<S: Partition> HostContext<S> {
     pub(crate) fn replica(&self, group: GroupId) -> Option<Node<Shard<S>>> {
         self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
@@ -48,7 +49,11 @@ impl<S: Partition> Site<S> {
 
     /// Returns the leader of `group`, as known to the local replica.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        if group == GroupId::ZERO { self.core.known_leader() } else { self.replica(group)?.known_leader() }
+        if group == GroupId::ZERO {
+            self.map_replica.known_leader()
+        } else {
+            self.replica(group)?.known_leader()
+        }
     }
 
     pub(crate) fn leads(&self, group: GroupId) -> bool {
@@ -57,13 +62,13 @@ impl<S: Partition> Site<S> {
 
     pub(crate) fn presence(&self, group: GroupId) -> Presence {
         // Read the epoch first, so that the replica is at least as current as that epoch.
-        let kept = self.kept.load(Ordering::Acquire);
+        let applied_epoch = self.applied_epoch.load(Ordering::Acquire);
         let status =
             self.replica(group).map(|replica| replica.status()).filter(|status| status.stopped.is_none());
         let mut refusals = status.iter().flat_map(|status| &status.refused_stores);
         let lacks_log = refusals.find(|refusal| refusal.node == self.id).map(|refusal| refusal.known.0);
         let has_begun = status.as_ref().is_some_and(|status| status.applied > Index::ZERO);
-        Presence { runs: status.is_some(), has_begun, lacks_log, kept }
+        Presence { runs: status.is_some(), has_begun, lacks_log, applied_epoch }
     }
 
     /// Returns the state of `group` on a local or remote host, or `None` if the host does not respond.
@@ -105,12 +110,12 @@ impl<S: Partition> Site<S> {
 
     /// Returns a map that includes every change made before this call.
     pub(crate) async fn current_map(&self) -> Result<Arc<Map>, Error> {
-        self.core.read(|_| ()).await?;
+        self.map_replica.read(|_| ()).await?;
         Ok(self.latest.get())
     }
 
     pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
-        self.core.propose(change).await?
+        self.map_replica.propose(change).await?
     }
 
     /// Waits until this host's start is recorded and the map satisfies `holds`. Returns `None` at the deadline.
@@ -125,7 +130,7 @@ impl<S: Partition> Site<S> {
                 return Err(Error::Stopped);
             }
             // Read the incarnation first, so that the map is no older than this start.
-            if let Some(map) = self.rpc.life().map(|_| self.latest.get()).filter(|map| holds(map)) {
+            if let Some(map) = self.rpc.incarnation().map(|_| self.latest.get()).filter(|map| holds(map)) {
                 return Ok(Some(map));
             }
             if self.clock.now() >= deadline {
@@ -139,8 +144,12 @@ impl<S: Partition> Site<S> {
     pub(crate) async fn known_map(&self, deadline: Time) -> Result<Arc<Map>, Error> {
         let map = self.map_where(deadline, |map| !map.partitions().is_empty()).await?;
         map.ok_or_else(|| {
-            let why = self.core.status().why_no_leader().unwrap_or_else(|| "it is on its way".to_owned());
-            Error::unavailable(format!("host {} has not reached the map since its start: {why}", self.id))
+            let why = self
+                .map_replica
+                .status()
+                .why_no_leader()
+                .unwrap_or_else(|| "the sync is in progress".to_owned());
+            Error::unavailable(format!("host {} has not synced the map since its start: {why}", self.id))
         })
     }
 

@@ -60,12 +60,12 @@ impl Error {
     }
 
     /// Returns the error for a request that was executed, but whose response cannot be delivered.
-    pub(crate) const fn unanswerable(is_command: bool, reason: String) -> Self {
+    pub(crate) const fn undeliverable(is_command: bool, reason: String) -> Self {
         if is_command { Self::OutcomeUnknown { reason } } else { Self::Refused { reason } }
     }
 
     pub(crate) fn unreadable(error: PayloadError) -> Self {
-        Self::refused(format!("the request has no byte form that can be read back: {error}"))
+        Self::refused(format!("the request cannot be encoded and decoded again: {error}"))
     }
 
     pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Self {

@@ -11,7 +11,7 @@ use consensus_api::{GroupId, StartError, Time};
 use futures::future::OptionFuture;
 use node::{Choice, GroupBuilder, Host};
 
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
@@ -19,56 +19,62 @@ use crate::map::layout::Layout;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::rpc::message::Life;
+use crate::rpc::message::Incarnation;
 use crate::shard::{Factory, Shard};
 use crate::timer::sleep;
 
 /// A function that applies the user's options to a group before the group starts.
-pub(crate) type Tuning<M, D, E> = Box<dyn Fn(GroupBuilder<M, D, E>) -> GroupBuilder<M, D, E> + Send + Sync>;
+pub(crate) type Configure<M, D, E> =
+    Box<dyn Fn(GroupBuilder<M, D, E>) -> GroupBuilder<M, D, E> + Send + Sync>;
 
-pub(crate) struct Keeper<S: Partition, D, E> {
-    pub(crate) context: Arc<Site<S>>,
+/// The task that keeps this host's set of replicas equal to the map's assignment.
+pub(crate) struct ReplicaManager<S: Partition, D, E> {
+    pub(crate) context: Arc<HostContext<S>>,
     pub(crate) host: Host<D, E>,
     pub(crate) factory: Factory<S>,
-    pub(crate) tuning: Tuning<Shard<S>, D, E>,
+    pub(crate) configure_shard: Configure<Shard<S>, D, E>,
     /// The groups whose start or removal has failed and was logged.
     pub(crate) failing: BTreeSet<GroupId>,
 }
 
-impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
+impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
     /// Applies each new map until the partitions stop.
     pub(crate) async fn run(mut self, layout: Option<Layout>) -> Result<(), Error> {
-        self.announce(layout).await?;
+        self.record_start(layout).await?;
         let context = self.context.clone();
         loop {
             let retry_at =
                 if self.failing.is_empty() { Time::MAX } else { context.after(context.config.probe_timeout) };
-            context.map_where(retry_at, |map| map.epoch() > context.kept.load(Ordering::Acquire)).await?;
+            context
+                .map_where(retry_at, |map| map.epoch() > context.applied_epoch.load(Ordering::Acquire))
+                .await?;
             let map = context.latest.get();
-            self.keep(&map).await;
-            context.kept.store(map.epoch(), Ordering::Release);
+            self.apply_map(&map).await;
+            context.applied_epoch.store(map.epoch(), Ordering::Release);
         }
     }
 
     /// Records this start in the map's log. The entry identifies this incarnation of the host. Once it is applied, the local map is current.
-    async fn announce(&self, layout: Option<Layout>) -> Result<(), Error> {
+    async fn record_start(&self, layout: Option<Layout>) -> Result<(), Error> {
         let context = &*self.context;
         let entry = loop {
-            match context.core.propose_indexed(Change::Started(layout.clone())).await {
+            match context.map_replica.propose_indexed(Change::Started(layout.clone())).await {
                 Ok((entry, outcome)) => break outcome.map(|()| entry)?,
                 Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
                 Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
             }
         };
         if layout.is_some_and(|layout| !layout.fits(&context.latest.get())) {
-            tracing::warn!("this host was given other partitions than the map has; those of the map count");
+            tracing::warn!(
+                "the partitioning scheme of this host differs from the map's; the map's scheme is used"
+            );
         }
-        context.rpc.begin(Life(entry.0));
+        context.rpc.begin(Incarnation(entry.0));
         context.latest.wake();
         Ok(())
     }
 
-    async fn keep(&mut self, map: &Map) {
+    async fn apply_map(&mut self, map: &Map) {
         let (me, mut failures) = (self.context.id, Vec::new());
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             if placement.has_replica_on(me) && self.context.replica(group).is_none() {
@@ -98,11 +104,11 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Keeper<S, D, E> {
     }
 
     fn start(&self, group: GroupId, placement: &Placement) -> Result<(), StartError> {
-        let builder = self.host.group(group, placement.founders(), Shard::new(self.factory.clone()));
-        let builder = (self.tuning)(builder);
+        let builder = self.host.group(group, placement.initial_members(), Shard::new(self.factory.clone()));
+        let builder = (self.configure_shard)(builder);
         // After the bootstrap, each initial member's log holds the membership. A replica without a log must never bootstrap the group again.
-        let founds = placement.stage == Stage::Founding && placement.is_settled_on(self.context.id);
-        let replica = if founds { builder.start() } else { builder.join().start() }?;
+        let bootstraps = placement.stage == Stage::Bootstrapping && placement.is_settled_on(self.context.id);
+        let replica = if bootstraps { builder.start() } else { builder.join().start() }?;
         self.context.replicas_mut().insert(group, replica.of_any_engine());
         Ok(())
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::join;
 
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
@@ -22,12 +22,13 @@ use crate::shard::request::{Reply, Request};
 use crate::timer::{sleep, unless};
 
 /// The first backoff between 2 attempts. It doubles, up to a quarter of `probe_timeout`.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
 
 type Attempt<T> = Result<Reply<T>, Error>;
 
+/// The client side of a host: routes requests to local or remote replicas.
 pub(crate) struct Router<S: Partition> {
-    pub(crate) context: Arc<Site<S>>,
+    pub(crate) context: Arc<HostContext<S>>,
     /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
     /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts the fetches.
@@ -35,27 +36,27 @@ pub(crate) struct Router<S: Partition> {
 }
 
 impl<S: Partition> Router<S> {
-    pub(crate) fn new(context: Arc<Site<S>>) -> Self {
+    pub(crate) fn new(context: Arc<HostContext<S>>) -> Self {
         Self { context, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
     }
 
     /// Executes the encoded request in the partition of its keys, with retries.
     pub(crate) async fn route<R: Request<S>>(&self, bytes: Bytes) -> Result<R::Output, Error> {
         let context = &*self.context;
-        let (deadline, mut pause) = (context.after(context.config.request_deadline), PAUSE_MIN);
+        let (deadline, mut backoff) = (context.after(context.config.request_deadline), BACKOFF_MIN);
         loop {
             let map = context.known_map(deadline).await?;
-            let obstacle = match self.attempt::<R>(&map, &bytes, deadline).await {
+            let error = match self.attempt::<R>(&map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
-                Ok(_) => Error::unavailable("the partition is being founded or split"),
-                Err(obstacle) if may_be_repeated(&obstacle) => obstacle,
+                Ok(_) => Error::unavailable("the partition is being bootstrapped or split"),
+                Err(error) if may_be_repeated(&error) => error,
                 Err(error) => return Err(error),
             };
-            Box::pin(self.wait_for_newer(&map, pause, deadline)).await?;
+            Box::pin(self.wait_for_newer(&map, backoff, deadline)).await?;
             if context.clock.now() >= deadline {
-                return Err(obstacle);
+                return Err(error);
             }
-            pause = (pause * 2).min(context.config.probe_timeout / 4);
+            backoff = (backoff * 2).min(context.config.probe_timeout / 4);
         }
     }
 
@@ -67,14 +68,15 @@ impl<S: Partition> Router<S> {
         }
         let reply = self.ask(map, partition.group, request, bytes, deadline).await?;
         let split = partition.split.as_ref().filter(|_| matches!(reply, Reply::Elsewhere));
-        let Some((heir, (lower, upper))) = split.and_then(|it| Some((it.group, partition.span.cut(&it.at)?)))
+        let Some((new_group, (lower, upper))) =
+            split.and_then(|it| Some((it.group, partition.span.cut(&it.at)?)))
         else {
             return Ok(reply);
         };
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         if request.is_within(&upper) {
             // The new group of a split serves as soon as it has the upper half, before the map records that.
-            return Box::pin(self.ask(map, heir, request, bytes, deadline)).await;
+            return Box::pin(self.ask(map, new_group, request, bytes, deadline)).await;
         }
         // The old group has sealed the upper half, so no group accepts a command for both halves any more.
         if R::IS_COMMAND && !request.is_within(&lower) { Err(Error::Apart) } else { Ok(reply) }
@@ -90,7 +92,7 @@ impl<S: Partition> Router<S> {
         deadline: Time,
     ) -> Attempt<R::Output> {
         let context = &*self.context;
-        let placement = map.placement(group).filter(|placement| placement.stage != Stage::Founding);
+        let placement = map.placement(group).filter(|placement| placement.stage != Stage::Bootstrapping);
         let Some(placement) = placement else { return Ok(Reply::Elsewhere) };
         // A replica that serves a stale read may lag too far to know that its group has opened.
         let is_stale = !request.needs_leader();
@@ -149,26 +151,26 @@ impl<S: Partition> Router<S> {
             return context.execute(group, request).await;
         }
         // A command sent to a dead host has an unknown outcome, so probe the host first.
-        let to = match rpc.recently_heard(host) {
-            Some(life) => life,
+        let to = match rpc.recent_incarnation(host) {
+            Some(incarnation) => incarnation,
             None => rpc.probe(host, group).await?.0,
         };
         let answer = if R::IS_COMMAND {
             rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
         } else {
             let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
-            let answer = unless(self.silence_of(host, group), call).await;
+            let answer = unless(self.wait_until_unreachable(host, group), call).await;
             answer.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer answers"))))?
         };
         if let Some(leader) = answer.leader {
             self.leaders().insert(group, leader);
         }
         Reply::decode(answer.outcome?).map_err(|error| {
-            Error::unanswerable(R::IS_COMMAND, format!("the answer of host {host} does not decode: {error}"))
+            Error::undeliverable(R::IS_COMMAND, format!("the answer of host {host} does not decode: {error}"))
         })
     }
 
-    async fn silence_of(&self, host: NodeId, group: GroupId) {
+    async fn wait_until_unreachable(&self, host: NodeId, group: GroupId) {
         loop {
             sleep(&*self.context.clock, self.context.config.probe_timeout).await;
             if self.context.rpc.probe(host, group).await.is_err() {
@@ -179,10 +181,10 @@ impl<S: Partition> Router<S> {
 
     /// Backs off until a newer map arrives or `backoff` has passed. This host may be partitioned from the map's leader, so it also fetches
     /// the map from another host.
-    async fn wait_for_newer(&self, map: &Map, pause: Duration, deadline: Time) -> Result<(), Error> {
-        let paused = join(self.fetch_newer(map), sleep(&*self.context.clock, pause));
+    async fn wait_for_newer(&self, map: &Map, backoff: Duration, deadline: Time) -> Result<(), Error> {
+        let backed_off = join(self.fetch_newer(map), sleep(&*self.context.clock, backoff));
         let newer = self.context.map_where(deadline, |newer| newer.epoch() > map.epoch());
-        unless(paused, newer).await.transpose().map(drop)
+        unless(backed_off, newer).await.transpose().map(drop)
     }
 
     async fn fetch_newer(&self, map: &Map) {
@@ -191,7 +193,7 @@ impl<S: Partition> Router<S> {
         let others: Vec<NodeId> =
             map.hosts().filter(|host| *host != context.id && !context.rpc.is_suspected(*host)).collect();
         *fetches = fetches.wrapping_add(1);
-        let Some(host) = fetches.checked_rem(others.len()).map(|turn| others[turn]) else { return };
+        let Some(host) = fetches.checked_rem(others.len()).map(|index| others[index]) else { return };
         let (kind, deadline) =
             (Kind::Map { newer_than: map.epoch() }, context.after(context.config.probe_timeout));
         if let Ok(answer) = context.rpc.call(host, kind, Bytes::new(), deadline).await

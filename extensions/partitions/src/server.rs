@@ -10,41 +10,43 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::rpc::Answer;
-use crate::rpc::dedup::{Admission, Ledger};
-use crate::rpc::message::{CallId, Head, Kind, Life};
-use crate::shard::request::{Order, Question, Request, behind};
+use crate::rpc::dedup::{Admission, DedupTable};
+use crate::rpc::message::{CallId, Head, Incarnation, Kind};
+use crate::shard::request::{Request, ShardCommand, ShardQuery, encode_with_header};
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
 
+/// An incoming RPC.
 #[derive(Clone, Copy)]
 struct Call {
     from: NodeId,
     id: CallId,
     kind: Kind,
     /// The incarnation of this host.
-    life: Life,
+    incarnation: Incarnation,
 }
 
 /// A completed call, its share of `served_bytes_max`, and its outcome.
 type Ended = (Call, usize, Result<Bytes, Error>);
 
+/// The RPC server of a host.
 pub(crate) struct Server<S: Partition> {
-    context: Arc<Site<S>>,
-    dedup: Ledger,
+    context: Arc<HostContext<S>>,
+    dedup: DedupTable,
     running: FuturesUnordered<BoxFuture<'static, Ended>>,
     running_bytes: usize,
 }
 
 impl<S: Partition> Server<S> {
-    pub(crate) fn new(context: Arc<Site<S>>) -> Self {
-        Self { context, dedup: Ledger::default(), running: FuturesUnordered::new(), running_bytes: 0 }
+    pub(crate) fn new(context: Arc<HostContext<S>>) -> Self {
+        Self { context, dedup: DedupTable::default(), running: FuturesUnordered::new(), running_bytes: 0 }
     }
 
     pub(crate) async fn run(mut self) {
@@ -62,16 +64,18 @@ impl<S: Partition> Server<S> {
     }
 
     fn take(&mut self, arrival: TransportEvent) {
-        let (TransportEvent::Frame { from, frame }, Some(life)) = (arrival, self.context.rpc.life()) else {
+        let (TransportEvent::Frame { from, frame }, Some(incarnation)) =
+            (arrival, self.context.rpc.incarnation())
+        else {
             return;
         };
         match Head::of(&frame) {
             Some(Head::Call { id, floor, kind }) => {
-                self.serve(Call { from, id, kind, life }, floor, frame.body);
+                self.serve(Call { from, id, kind, incarnation }, floor, frame.body);
             }
-            Some(Head::Answer { id, life, leader, outcome }) => {
+            Some(Head::Answer { id, incarnation, leader, outcome }) => {
                 let outcome = outcome.map(|()| frame.body);
-                self.context.rpc.answered(from, id, Answer { life, leader, outcome });
+                self.context.rpc.answered(from, id, Answer { incarnation, leader, outcome });
             }
             None => tracing::debug!("host {from} has sent a frame that these partitions cannot read"),
         }
@@ -85,17 +89,17 @@ impl<S: Partition> Server<S> {
                 let newer = (map.epoch() > newer_than).then(|| Map::clone(&map));
                 self.answer(call, encoded(&newer, false));
             }
-            Kind::Query(group) => self.begin::<Question<S::Query>>(call, group, body),
+            Kind::Query(group) => self.begin::<ShardQuery<S::Query>>(call, group, body),
             Kind::Command { group, to } => {
-                let mut is_for_this_life = to == call.life;
-                is_for_this_life |= mutated("server/earlier-life-forgotten");
-                if !is_for_this_life {
+                let mut is_for_this_incarnation = to == call.incarnation;
+                is_for_this_incarnation |= mutated("server/earlier-life-forgotten");
+                if !is_for_this_incarnation {
                     // The earlier incarnation may have executed the same frame.
                     let reason = format!("host {} has restarted", self.context.id);
                     return self.answer(call, Err(Error::unknown(reason)));
                 }
                 match self.dedup.admit(call.from, call.id, floor) {
-                    Admission::New => self.begin::<Order<S::Command>>(call, group, body),
+                    Admission::New => self.begin::<ShardCommand<S::Command>>(call, group, body),
                     Admission::Answered(answer) => self.send(call, answer),
                     Admission::Ignored => {}
                 }
@@ -117,20 +121,20 @@ impl<S: Partition> Server<S> {
     }
 
     fn answer(&mut self, call: Call, outcome: Result<Bytes, Error>) {
-        let Call { from, id, kind, life } = call;
+        let Call { from, id, kind, incarnation } = call;
         let leader = match kind {
             Kind::Query(group) | Kind::Command { group, .. } => self.context.leader_of(group),
             Kind::Probe(_) | Kind::Map { .. } => None,
         };
-        let frame_of = |outcome, body| Head::Answer { id, life, leader, outcome }.frame(body);
+        let frame_of = |outcome, body| Head::Answer { id, incarnation, leader, outcome }.frame(body);
         let mut frame = match outcome {
             Ok(body) => frame_of(Ok(()), body),
             Err(error) => frame_of(Err(error), Bytes::new()),
         };
         let (bytes, bytes_max) = (frame.len(), self.context.rpc.frame_bytes_max());
         if bytes > bytes_max {
-            let reason = format!("the answer takes {bytes} bytes, and a frame has room for {bytes_max}");
-            frame = frame_of(Err(Error::unanswerable(kind.is_command(), reason)), Bytes::new());
+            let reason = format!("the answer takes {bytes} bytes, and the frame size limit is {bytes_max}");
+            frame = frame_of(Err(Error::undeliverable(kind.is_command(), reason)), Bytes::new());
         }
         if kind.is_command() {
             self.dedup.answered(from, id, &frame);
@@ -146,6 +150,6 @@ impl<S: Partition> Server<S> {
 
 fn encoded(answer: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
     let what = if is_command { "the command was applied, but its response" } else { "the answer" };
-    let unsendable = |error| Error::unanswerable(is_command, format!("{what} cannot be encoded: {error}"));
-    behind(&[], answer).map_err(unsendable)
+    let unsendable = |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
+    encode_with_header(&[], answer).map_err(unsendable)
 }

@@ -84,7 +84,7 @@ mod tests {
 
     /// The expected values come from an independent implementation.
     #[test]
-    fn the_hash_never_changes() {
+    fn stable_hash_matches_known_values() {
         assert_eq!(stable_hash(b""), 0xf52a_15e9_a9b5_e89b);
         assert_eq!(stable_hash(b"a"), 0x02c0_bdbf_4814_20f8);
         assert_eq!(stable_hash(b"account/17"), 0x44a6_0834_d0be_6d0f);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_differ_in_their_high_bits_alone_spread_evenly() {
+    fn slot_of_keys_differing_in_high_bits_is_uniform() {
         let mut counts = [0; 16];
         for number in 0..4096_u32 {
             let key = [8, 4, 0].map(|shift| (number >> shift << 4) as u8);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_its_start_and_not_its_end_and_is_cut_only_within() {
+    fn range_is_half_open_and_cut_only_inside() {
         let span = Span::Range(KeyRange::new("g", "p"));
         assert_eq!(
             ["f", "g", "o~", "p"].map(|key| span.contains(key.as_bytes())),

@@ -144,7 +144,7 @@ impl Series {
         Self { clients: clients.into_iter().collect(), latencies: Vec::new(), took: Duration::ZERO }
     }
 
-    async fn turn(&mut self, duration: Duration) -> Result<()> {
+    async fn slice(&mut self, duration: Duration) -> Result<()> {
         let start = Instant::now();
         for latencies in
             try_join_all(self.clients.iter().map(|work| tokio::spawn(work.clone().repeat(duration)))).await?
@@ -164,13 +164,13 @@ impl Series {
     }
 }
 
-async fn hosts(folder: &Path) -> Result<Vec<Host<Raft>>> {
+async fn hosts(directory: &Path) -> Result<Vec<Host<Raft>>> {
     let listeners = try_join_all(HOSTS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
     let peers: Vec<_> =
         HOSTS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
     let mut hosts = Vec::new();
     for (id, listener) in HOSTS.into_iter().zip(listeners) {
-        let host = Host::builder("bench", id).storage(SharedFileLog::open(folder.join(id.to_string()))?);
+        let host = Host::builder("bench", id).storage(SharedFileLog::open(directory.join(id.to_string()))?);
         hosts.push(host.transport(listener.with_peers(id, &peers[..])).engine::<Raft>().start()?);
     }
     Ok(hosts)
@@ -221,10 +221,10 @@ async fn main() -> Result<()> {
     // `cargo test --all-targets` runs it without `--bench`.
     let has = |flag| std::env::args().any(|argument| argument == flag);
     let is_short = has("--short") || !has("--bench");
-    let (rounds, turn) = if is_short { (1_usize, 20) } else { (300, 20) };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let (rounds, slice) = if is_short { (1_usize, 20) } else { (300, 20) };
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let (of_table, of_values) =
-        (hosts(&folder.path().join("table")).await?, hosts(&folder.path().join("values")).await?);
+        (hosts(&directory.path().join("table")).await?, hosts(&directory.path().join("values")).await?);
     let (here, keys, tablets) = partitioned::<Tablet>(&of_table).await?;
     let (there, plain_keys, values) = partitioned::<Values>(&of_values).await?;
     let tables = tablets.iter().cloned().map(Table::new).collect::<std::result::Result<Vec<_>, _>>()?;
@@ -249,8 +249,8 @@ async fn main() -> Result<()> {
     .map(|(kind, work)| (kind, Series::of([work])));
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
     let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
-    take_turns(singles.iter_mut().map(|(_, series)| series).collect(), rounds, turn).await?;
-    take_turns(writes.iter_mut().chain(&mut transactions).collect(), rounds.div_ceil(3), turn).await?;
+    run_interleaved(singles.iter_mut().map(|(_, series)| series).collect(), rounds, slice).await?;
+    run_interleaved(writes.iter_mut().chain(&mut transactions).collect(), rounds.div_ceil(3), slice).await?;
     report(&singles, &writes, &transactions);
 
     join_all(tablets.iter().map(Partitions::shutdown)).await;
@@ -259,11 +259,11 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-async fn take_turns(mut all: Vec<&mut Series>, rounds: usize, turn_ms: u64) -> Result<()> {
+async fn run_interleaved(mut all: Vec<&mut Series>, rounds: usize, slice_ms: u64) -> Result<()> {
     let mut prng = Prng(1);
     for _ in 0..rounds {
         for series in &mut all {
-            series.turn(Duration::from_millis(turn_ms)).await?;
+            series.slice(Duration::from_millis(slice_ms)).await?;
         }
         // A slice leaves timers and lock resolutions behind, so shuffle to vary which workload inherits them.
         all.sort_by_cached_key(|_| prng.roll());

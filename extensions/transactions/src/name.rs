@@ -17,12 +17,13 @@ pub struct TransactionName {
     pub(crate) born: HybridTime,
     pub(crate) nonce: u64,
     /// The primary key: its partition decides the outcome. A key rather than a group, because partitions split.
-    pub(crate) home: Bytes,
+    #[serde(rename = "home")]
+    pub(crate) primary: Bytes,
 }
 
 impl fmt::Display for TransactionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:016x}@{}", self.born, self.nonce, self.home.escape_ascii())
+        write!(f, "{}/{:016x}@{}", self.born, self.nonce, self.primary.escape_ascii())
     }
 }
 

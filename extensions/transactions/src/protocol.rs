@@ -57,13 +57,15 @@ pub(crate) struct Limits {
 pub struct Command {
     pub(crate) limits: Limits,
     /// Piggybacked lock resolutions. Applied before `step`, whatever its result.
-    pub(crate) chores: Vec<Chore>,
+    #[serde(rename = "chores")]
+    pub(crate) resolutions: Vec<Resolution>,
     pub(crate) step: Step,
 }
 
 /// Cleanup after a decision. No caller waits for it, so it is piggybacked on the next command to its partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Chore {
+#[serde(rename = "Chore")]
+pub(crate) enum Resolution {
     /// Releases the attempt's locks, and writes its values if it has committed. The partition must own `keys`, so success proves that the
     /// attempt no longer locks any of them.
     Finish { attempt: Attempt, keys: Keys, committed: Option<HybridTime> },
@@ -71,6 +73,7 @@ pub(crate) enum Chore {
     Settle(TransactionName),
 }
 
+/// The main operation of a command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
     /// To a secondary: validates the reads, locks the read and written keys, and returns a timestamp above `after`.
@@ -87,7 +90,7 @@ pub(crate) enum Step {
     Collect(Bytes),
 }
 
-impl Chore {
+impl Resolution {
     /// Returns the timestamp that a tablet checks against `clock_ahead_max`.
     pub(crate) const fn time(&self) -> HybridTime {
         match self {
@@ -99,7 +102,7 @@ impl Chore {
     pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Finish { keys, .. } => keys,
-            Self::Settle(name) => std::slice::from_ref(&name.home),
+            Self::Settle(name) => std::slice::from_ref(&name.primary),
         }
     }
 }
@@ -120,8 +123,8 @@ impl Step {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (first, accesses): (_, &[Access]) = match self {
             Self::Prepare { accesses, .. } => (None, accesses),
-            Self::Commit { attempt, accesses, .. } => (Some(&attempt.name.home), accesses),
-            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => (Some(&name.home), &[]),
+            Self::Commit { attempt, accesses, .. } => (Some(&attempt.name.primary), accesses),
+            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => (Some(&name.primary), &[]),
             Self::Close { key, .. } | Self::Collect(key) => (Some(key), &[]),
         };
         first.into_iter().chain(accesses.iter().map(|access| &access.key))
@@ -131,7 +134,7 @@ impl Step {
 impl Command {
     /// Returns all keys that the partition must own.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.step.keys().chain(self.chores.iter().flat_map(Chore::keys))
+        self.step.keys().chain(self.resolutions.iter().flat_map(Resolution::keys))
     }
 }
 
@@ -222,7 +225,7 @@ impl Query {
     pub(crate) fn keys(&self) -> &[Bytes] {
         match self {
             Self::Read { keys, .. } => keys,
-            Self::Verdict(attempt) => std::slice::from_ref(&attempt.name.home),
+            Self::Verdict(attempt) => std::slice::from_ref(&attempt.name.primary),
             Self::Holds(HeldKey { key, .. }) | Self::Leftovers(key) | Self::MoreLeftovers { key, .. } => {
                 std::slice::from_ref(key)
             }

@@ -21,6 +21,7 @@ pub(crate) enum Freshness {
     Linearizable,
 }
 
+/// The operations on partitions that a coordinator needs.
 pub(crate) trait Route: Send + Sync + 'static {
     /// Returns the group of `key` by a map that may be stale, or `None` before the first map. The halves of a split count as 2 groups from
     /// its start, so 2 commands of one attempt may reach the same tablet.

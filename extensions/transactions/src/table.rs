@@ -18,7 +18,7 @@ use crate::protocol::Commit;
 use crate::route::{Freshness, Route, Router};
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
-use crate::transaction::{Footprint, Transaction, check_key};
+use crate::transaction::{AccessSet, Transaction, check_key};
 use crate::view::View;
 
 /// A key-value table over many partitions, with serializable transactions. Cheap to clone.
@@ -63,7 +63,7 @@ impl Table {
         let seed = seed.map_err(|_| StartError::Options { field: "seed", problem })?;
         let coordinator = Arc::new(Coordinator::new(route, clock, config, seed));
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(coordinator.clone().deliver(), &runtime);
+        tasks.spawn_on(coordinator.clone().run_flush_task(), &runtime);
         tasks.spawn_on(coordinator.clone().sweep(), &runtime);
         Ok(Self { coordinator, _tasks: Arc::new(tasks) })
     }
@@ -111,8 +111,8 @@ impl Table {
 
     /// Returns a new name for [`transact_as`](Self::transact_as). The partition of the key `primary` decides the outcome. Pass a key that
     /// the transaction uses; any other key may involve an additional partition.
-    pub fn name(&self, home: impl AsRef<[u8]>) -> TransactionName {
-        self.coordinator.name(Bytes::copy_from_slice(home.as_ref()))
+    pub fn name(&self, primary: impl AsRef<[u8]>) -> TransactionName {
+        self.coordinator.name(Bytes::copy_from_slice(primary.as_ref()))
     }
 
     /// Returns the result of the transaction that has committed under `name`. `None` is final: the call withdraws the name, so nothing can
@@ -158,7 +158,7 @@ impl Table {
     /// Validates a name that may come from a client. The primary observes the name's timestamp, so with the clock-bound wait this
     /// function waits for that timestamp.
     async fn admit(&self, name: &TransactionName) -> Result<(), Error> {
-        check_key(&name.home)?;
+        check_key(&name.primary)?;
         self.coordinator.wait_for(name.born, self.coordinator.deadline()).await
     }
 
@@ -170,11 +170,11 @@ impl Table {
     ) -> Result<Result<T, E>, Error> {
         let (deadline, mut tries) = (self.coordinator.deadline(), 0);
         loop {
-            let recalled = match name {
-                Some(name) => self.coordinator.recall(name, deadline).await,
+            let earlier_commit = match name {
+                Some(name) => self.coordinator.find_commit(name, deadline).await,
                 None => Ok(None),
             };
-            let ended = match recalled {
+            let ended = match earlier_commit {
                 Ok(Some(commit)) => result_of(commit).map(Ok),
                 Ok(None) => {
                     // The nearest replica is usually current. After a failure, it may be the lagging replica that caused the failure.
@@ -200,7 +200,7 @@ impl Table {
         result: Result<T, E>,
         deadline: Time,
     ) -> Result<Result<T, E>, Error> {
-        let (footprint, failure) = transaction.into_footprint();
+        let (access_set, failure) = transaction.into_access_set();
         let mut name = name;
         if mutated("table/name-ignored") {
             name = None;
@@ -208,10 +208,10 @@ impl Table {
         let refusal = match (failure, result) {
             (Some(error @ (Error::TooLarge { .. } | Error::Encoding { .. })), _) => Err(error),
             (Some(error), _) => return Err(error),
-            (None, Ok(result)) if name.is_some() || footprint.writes() => {
-                match answer_of(&result, &footprint) {
+            (None, Ok(result)) if name.is_some() || access_set.writes() => {
+                match answer_of(&result, &access_set) {
                     Ok(answer) => {
-                        return self.commit(name, footprint, result, answer, deadline).await.map(Ok);
+                        return self.commit(name, access_set, result, answer, deadline).await.map(Ok);
                     }
                     Err(error) => Err(error),
                 }
@@ -219,7 +219,7 @@ impl Table {
             (None, result) => Ok(result),
         };
         // The run writes nothing, but it may have read an inconsistent state, or the commit of an earlier call under the same name.
-        self.confirm(&footprint, deadline).await?;
+        self.confirm(&access_set, deadline).await?;
         if mutated("table/excess-keeps-name") {
             name = name.filter(|_| refusal.is_ok());
         }
@@ -231,13 +231,13 @@ impl Table {
     async fn commit<T: Payload>(
         &self,
         given: Option<&TransactionName>,
-        footprint: Footprint,
+        access_set: AccessSet,
         result: T,
         answer: Bytes,
         deadline: Time,
     ) -> Result<T, Error> {
-        let name = given.cloned().unwrap_or_else(|| self.coordinator.name(footprint.first_key()));
-        match self.coordinator.commit(name, footprint.accesses, answer.clone(), deadline).await {
+        let name = given.cloned().unwrap_or_else(|| self.coordinator.name(access_set.first_key()));
+        match self.coordinator.commit(name, access_set.accesses, answer.clone(), deadline).await {
             Ok(commit) if commit.answer == answer => Ok(result),
             Ok(commit) => result_of(commit),
             // This host's clock was behind. The response has advanced the clock, and the retry gets a new name.
@@ -256,8 +256,8 @@ impl Table {
     }
 
     /// Checks that the reads of a run without writes match a current, consistent snapshot.
-    async fn confirm(&self, footprint: &Footprint, deadline: Time) -> Result<(), Error> {
-        let reads = || footprint.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
+    async fn confirm(&self, access_set: &AccessSet, deadline: Time) -> Result<(), Error> {
+        let reads = || access_set.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
         let mut keys: Vec<Bytes> = reads().map(|(key, _)| key.clone()).collect();
         if mutated("table/refusal-unconfirmed") {
             keys.clear();
@@ -271,10 +271,10 @@ impl Table {
 }
 
 /// Encodes the result for the primary's commit record, and checks the size limit.
-fn answer_of(result: &impl Payload, footprint: &Footprint) -> Result<Bytes, Error> {
+fn answer_of(result: &impl Payload, access_set: &AccessSet) -> Result<Bytes, Error> {
     let mut answer = BytesMut::new();
     result.encode(&mut answer).map_err(Error::of_result)?;
-    footprint.admit(&answer)?;
+    access_set.admit(&answer)?;
     Ok(answer.into())
 }
 

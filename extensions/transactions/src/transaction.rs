@@ -35,7 +35,7 @@ pub struct Transaction {
 }
 
 /// The read set and write set of one run of the closure.
-pub(crate) struct Footprint {
+pub(crate) struct AccessSet {
     /// The accesses, in the order in which their keys were first used.
     pub(crate) accesses: Vec<Access>,
     bytes: usize,
@@ -62,7 +62,7 @@ impl Transaction {
     pub async fn get<V: Payload>(&mut self, key: impl AsRef<[u8]>) -> Result<Option<V>, Error> {
         let key = Bytes::copy_from_slice(key.as_ref());
         let value = self.value_of(&key).await;
-        decode(&key, self.noting(value)?)
+        decode(&key, self.record_failure(value)?)
     }
 
     /// Sets `key` to `value` when the transaction commits.
@@ -72,7 +72,7 @@ impl Transaction {
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Payload) -> Result<(), Error> {
         let value = value.into_bytes().map_err(|problem| Error::of_key(key.as_ref(), problem));
         let written = value.and_then(|value| self.write(key.as_ref(), Some(value)));
-        self.noting(written)
+        self.record_failure(written)
     }
 
     /// Deletes `key` when the transaction commits.
@@ -81,10 +81,10 @@ impl Transaction {
     /// [`Error::TooLarge`]; the transaction does not commit then.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) -> Result<(), Error> {
         let written = self.write(key.as_ref(), None);
-        self.noting(written)
+        self.record_failure(written)
     }
 
-    fn noting<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+    fn record_failure<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         result.inspect_err(|error| _ = self.failure.get_or_insert_with(|| error.clone()))
     }
 
@@ -129,12 +129,12 @@ impl Transaction {
     }
 
     /// Returns the accesses, and the first failed read or write.
-    pub(crate) fn into_footprint(self) -> (Footprint, Option<Error>) {
-        (Footprint { accesses: self.accesses, bytes: self.bytes }, self.failure)
+    pub(crate) fn into_access_set(self) -> (AccessSet, Option<Error>) {
+        (AccessSet { accesses: self.accesses, bytes: self.bytes }, self.failure)
     }
 }
 
-impl Footprint {
+impl AccessSet {
     pub(crate) fn first_key(&self) -> Bytes {
         self.accesses.first().map(|access| access.key.clone()).unwrap_or_default()
     }

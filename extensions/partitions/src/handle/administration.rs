@@ -22,7 +22,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn ready(&self) -> Result<(), Error> {
-        self.wait_until("the partitions are not founded yet", Map::is_ready).await
+        self.wait_until("the partitions are not bootstrapped yet", Map::is_ready).await
     }
 
     /// Waits until no split or move is in progress.
@@ -31,7 +31,7 @@ impl<S: Partition> Partitions<S> {
     /// As for [`ready`](Self::ready); [`Error::Unavailable`] while the map has no leader.
     pub async fn settled(&self) -> Result<(), Error> {
         self.current_map().await?;
-        self.wait_until("a split or a move is under way", Map::is_settled).await
+        self.wait_until("a split or a move is in progress", Map::is_settled).await
     }
 
     /// Returns a map that includes every change made before this call, on any host.
@@ -52,8 +52,8 @@ impl<S: Partition> Partitions<S> {
     /// voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let (context, at) = (self.context(), at.into());
-        let founders = self.founders_of_split(&at).await?;
-        context.change(Change::Split { at: at.clone(), founders }).await?;
+        let initial_members = self.initial_members_of_split(&at).await?;
+        context.change(Change::Split { at: at.clone(), initial_members }).await?;
         self.wait_until(&format!("the split at {at} is not complete"), |map| map.is_cut_at(&at)).await
     }
 
@@ -83,7 +83,8 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// [`Error::Refused`] if a move no longer fits the map. [`Error::OutcomeUnknown`] if the map may have recorded the moves.
-    /// [`Error::Unfinished`] if the moves are recorded, but take longer than [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
+    /// [`Error::Unfinished`] if the moves are recorded, but take longer than
+    /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn run(&self, plan: &Plan) -> Result<(), Error> {
         self.run_moves(plan.moves()).await
     }
@@ -96,11 +97,11 @@ impl<S: Partition> Partitions<S> {
     pub async fn add_host(&self, host: impl Into<NodeId>, address: impl AsRef<str>) -> Result<(), Error> {
         let address = self.context().rpc.check_address(address.as_ref())?;
         // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
-        let (host, members) = (host.into(), self.context().core.status().membership);
+        let (host, members) = (host.into(), self.context().map_replica.status().membership);
         if let Some(other) =
             members.members().find(|other| *other != host && members.address(*other) == Some(&address))
         {
-            return Err(Error::refused(format!("host {other} is at {address}; remove that one first")));
+            return Err(Error::refused(format!("host {other} is at {address}; remove host {other} first")));
         }
         self.change(Change::AddHost { host, address }).await
     }
@@ -123,7 +124,7 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Returns the hosts of the range that contains `at`, once all of them respond. Does not wait if no split would start.
-    async fn founders_of_split(&self, at: &Key) -> Result<Vec<NodeId>, Error> {
+    async fn initial_members_of_split(&self, at: &Key) -> Result<Vec<NodeId>, Error> {
         let context = self.context();
         let deadline = context.after(context.config.request_deadline);
         loop {
@@ -134,13 +135,13 @@ impl<S: Partition> Partitions<S> {
             if !partition.is_some_and(|it| it.span.cut(at).is_some() && it.split.is_none()) {
                 return Ok(hosts.to_vec());
             }
-            let answering = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
-            let Some(silent) = hosts.iter().find(|host| !answering.contains(host)) else {
-                return Ok(answering);
+            let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+            let Some(unreachable) = hosts.iter().find(|host| !reachable.contains(host)) else {
+                return Ok(reachable);
             };
             if context.clock.now() >= deadline {
                 return Err(Error::unavailable(format!(
-                    "host {silent} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
+                    "host {unreachable} does not answer, and a split needs all hosts of its range; start the host, or move its replica"
                 )));
             }
             sleep(&*context.clock, context.config.probe_timeout / 4).await;

@@ -11,13 +11,13 @@ use futures::future::join_all;
 use node::Node;
 use tokio::task::JoinHandle;
 
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
 use crate::router::Router;
-use crate::shard::request::{Order, Question, command_bytes, query_bytes};
+use crate::shard::request::{ShardCommand, ShardQuery, command_bytes, query_bytes};
 use crate::span::Span;
 
 /// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when the last clone is dropped, or at
@@ -51,7 +51,7 @@ impl<S: Partition> Partitions<S> {
         Self { running: Arc::new(Running { router, tasks: Mutex::new(tasks) }) }
     }
 
-    pub(crate) fn context(&self) -> &Site<S> {
+    pub(crate) fn context(&self) -> &HostContext<S> {
         &self.running.router.context
     }
 
@@ -85,7 +85,7 @@ impl<S: Partition> Partitions<S> {
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         let bytes = command_bytes(&command).map_err(Error::unreadable)?;
         drop(command);
-        self.running.router.route::<Order<S::Command>>(bytes).await
+        self.running.router.route::<ShardCommand<S::Command>>(bytes).await
     }
 
     /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
@@ -136,14 +136,14 @@ impl<S: Partition> Partitions<S> {
                 }
                 break;
             };
-            let behind = part.end.clone().map(|start| KeyRange { start, end: range.end.clone() });
+            let remainder = part.end.clone().map(|start| KeyRange { start, end: range.end.clone() });
             let span = Span::Range(part);
             match self.query_in(&span, query(&span)).await {
                 Ok(answer) => answers.push(answer),
                 Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
                 Err(error) => return Err(error),
             }
-            rest = behind.filter(|behind| !behind.is_empty());
+            rest = remainder.filter(|remainder| !remainder.is_empty());
         }
         Ok(answers)
     }
@@ -179,13 +179,13 @@ impl<S: Partition> Partitions<S> {
         context.rpc.close();
         let replicas = mem::take(&mut *context.replicas_mut());
         join_all(replicas.values().map(Node::shutdown)).await;
-        context.core.shutdown().await;
+        context.map_replica.shutdown().await;
     }
 
     async fn ask(&self, query: S::Query, span: Option<&Span>, is_stale: bool) -> Result<S::Answer, Error> {
         let bytes = query_bytes(&query, span, is_stale).map_err(Error::unreadable)?;
         drop(query);
-        self.running.router.route::<Question<S::Query>>(bytes).await
+        self.running.router.route::<ShardQuery<S::Query>>(bytes).await
     }
 
     async fn known_map(&self) -> Result<Arc<Map>, Error> {

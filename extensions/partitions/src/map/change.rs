@@ -31,15 +31,19 @@ pub(crate) enum Change {
     Move(Vec<Move>),
     Split {
         at: Key,
-        founders: Vec<NodeId>,
+        #[serde(rename = "founders")]
+        initial_members: Vec<NodeId>,
     },
     /// Replaces a group that is still bootstrapping by a new group with other initial members.
-    Refound {
+    #[serde(rename = "Refound")]
+    Rebootstrap {
         group: GroupId,
-        founders: Vec<NodeId>,
+        #[serde(rename = "founders")]
+        initial_members: Vec<NodeId>,
     },
     /// Report: every initial member has applied an entry.
-    Founded(GroupId),
+    #[serde(rename = "Founded")]
+    Bootstrapped(GroupId),
     /// Report: the group serves its keys. If they come from a split, the old group has dropped them.
     Opened(GroupId),
     /// Report: the group's voters are the hosts that the map assigned at `epoch`.
@@ -62,9 +66,9 @@ impl Map {
             Change::Drain(host) => self.drain(host)?,
             Change::RemoveHost(host) => self.remove_host(host)?,
             Change::Move(moves) => self.begin_moves(&moves)?,
-            Change::Split { at, founders } => self.begin_split(at, &founders)?,
-            Change::Refound { group, founders } => self.refound(group, &founders)?,
-            Change::Founded(group) => self.advance(group, Stage::Founding, Stage::Opening),
+            Change::Split { at, initial_members } => self.begin_split(at, &initial_members)?,
+            Change::Rebootstrap { group, initial_members } => self.rebootstrap(group, &initial_members)?,
+            Change::Bootstrapped(group) => self.advance(group, Stage::Bootstrapping, Stage::Opening),
             Change::Opened(group) => self.opened(group),
             Change::Settled { group, epoch } => self.settled(group, epoch),
         };
@@ -80,15 +84,15 @@ impl Map {
         self.groups.insert(GroupId::ZERO, voters);
         for (position, span) in layout.spans().into_iter().enumerate() {
             let hosts = layout.hosts_of(position);
-            let group = self.found(&hosts, &hosts)?;
+            let group = self.allocate_group(&hosts, &hosts)?;
             self.partitions.push(MapEntry { span, group, split: None });
         }
         Ok(true)
     }
 
-    fn found(&mut self, hosts: &[NodeId], founders: &[NodeId]) -> Result<GroupId, Error> {
-        let placement = Placement::new(hosts, founders, self.epoch + 1);
-        if !placement.is_majority(founders) {
+    fn allocate_group(&mut self, hosts: &[NodeId], initial_members: &[NodeId]) -> Result<GroupId, Error> {
+        let placement = Placement::new(hosts, initial_members, self.epoch + 1);
+        if !placement.is_majority(initial_members) {
             return Err(Error::unavailable("no majority of the partition's hosts answers"));
         }
         if self.numbered >= NUMBERED_MAX {
@@ -111,19 +115,19 @@ impl Map {
         if self.hosts.len() >= Membership::MEMBERS_MAX || address.len() > Membership::ADDRESS_BYTES_MAX {
             let (hosts, bytes) = (Membership::MEMBERS_MAX, Membership::ADDRESS_BYTES_MAX);
             return Err(Error::refused(format!(
-                "there is room for {hosts} hosts, and addresses of {bytes} bytes"
+                "the limits are {hosts} hosts and addresses of {bytes} bytes"
             )));
         }
         if let Some(other) = self.hosts().find(|other| !address.is_empty() && self.address(*other) == address)
         {
-            return Err(Error::refused(format!("host {other} is at {address}; remove that one first")));
+            return Err(Error::refused(format!("host {other} is at {address}; remove host {other} first")));
         }
         self.hosts.insert(host, HostEntry { address, is_draining: false });
         Ok(true)
     }
 
     fn drain(&mut self, host: NodeId) -> Outcome {
-        self.can_spare(host)?;
+        self.check_enough_hosts_without(host)?;
         let entry = self.hosts.get_mut(&host).ok_or_else(|| no_host(host))?;
         Ok(!std::mem::replace(&mut entry.is_draining, true))
     }
@@ -134,12 +138,12 @@ impl Map {
                 format!("host {host} has a replica of group {group}; drain it, and run the plan first");
             return Err(Error::refused(reason));
         }
-        self.can_spare(host)?;
+        self.check_enough_hosts_without(host)?;
         Ok(self.hosts.remove(&host).is_some())
     }
 
     /// Checks that every replica has enough hosts left without `host`.
-    fn can_spare(&self, host: NodeId) -> Result<(), Error> {
+    fn check_enough_hosts_without(&self, host: NodeId) -> Result<(), Error> {
         let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
         let left = self.active_hosts().filter(|other| *other != host).count();
         let too_few =
@@ -164,8 +168,8 @@ impl Map {
             if !placement.hosts().contains(&from) || placement.hosts().contains(&to) {
                 return wrong(&format!("it is {placement}; plan again"));
             }
-            if placement.stage == Stage::Founding {
-                return Err(Error::unavailable(format!("group {group} is being founded")));
+            if placement.stage == Stage::Bootstrapping {
+                return Err(Error::unavailable(format!("group {group} is being bootstrapped")));
             }
             placement.replace(from, to, self.epoch + 1);
         }
@@ -173,7 +177,7 @@ impl Map {
         Ok(!moves.is_empty())
     }
 
-    fn begin_split(&mut self, at: Key, founders: &[NodeId]) -> Outcome {
+    fn begin_split(&mut self, at: Key, initial_members: &[NodeId]) -> Outcome {
         let position = self.position_of(at.as_ref()).unwrap_or_default();
         let Some(MapEntry { span, group, split }) = self.partitions.get(position) else { return Ok(false) };
         if span.range().is_none() {
@@ -184,26 +188,26 @@ impl Map {
         }
         if at.0.len() > Self::CUT_BYTES_MAX || self.groups.len() > Self::PARTITIONS_MAX {
             let (partitions, bytes) = (Self::PARTITIONS_MAX, Self::CUT_BYTES_MAX);
-            let reason = format!("there is room for {partitions} partitions, cut at keys of {bytes} bytes");
+            let reason = format!("the limits are {partitions} partitions and boundary keys of {bytes} bytes");
             return Err(Error::refused(reason));
         }
         let serving = self.placement(*group).filter(|old| old.stage == Stage::Serving && split.is_none());
-        let busy = || Error::unavailable(format!("the partition {span} is being founded or split"));
+        let busy = || Error::unavailable(format!("the partition {span} is being bootstrapped or split"));
         let hosts = serving.ok_or_else(busy)?.hosts().to_vec();
-        let group = self.found(&hosts, founders)?;
+        let group = self.allocate_group(&hosts, initial_members)?;
         self.partitions[position].split = Some(Split { at, group });
         Ok(true)
     }
 
-    fn refound(&mut self, old: GroupId, founders: &[NodeId]) -> Outcome {
+    fn rebootstrap(&mut self, old: GroupId, initial_members: &[NodeId]) -> Outcome {
         let Some(placement) = self.placement(old) else { return Ok(false) };
-        let mut holds_nothing = placement.stage == Stage::Founding;
+        let mut holds_nothing = placement.stage == Stage::Bootstrapping;
         holds_nothing |= mutated("map/open-group-given-up");
         if !holds_nothing {
             return Ok(false);
         }
         let hosts = placement.hosts().to_vec();
-        let new = self.found(&hosts, founders)?;
+        let new = self.allocate_group(&hosts, initial_members)?;
         self.groups.remove(&old);
         for MapEntry { group, split, .. } in &mut self.partitions {
             let named = [group].into_iter().chain(split.as_mut().map(|split| &mut split.group));
@@ -238,7 +242,7 @@ impl Map {
 
     fn settled(&mut self, group: GroupId, epoch: u64) -> bool {
         let awaits_it = |placement: &&mut Placement| {
-            placement.epoch == epoch && placement.stage != Stage::Founding && !placement.is_settled()
+            placement.epoch == epoch && placement.stage != Stage::Bootstrapping && !placement.is_settled()
         };
         self.groups.get_mut(&group).filter(awaits_it).map(Placement::settle).is_some()
     }

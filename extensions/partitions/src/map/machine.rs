@@ -49,6 +49,7 @@ impl LatestMap {
     }
 }
 
+/// The state machine of group 0, which applies changes to the map.
 pub(crate) struct MapMachine {
     map: Arc<Map>,
     latest: Arc<LatestMap>,

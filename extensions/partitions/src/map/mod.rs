@@ -165,9 +165,9 @@ impl Map {
         if let Span::Slot { count, .. } = self.partitions.first()?.span {
             return slot_of(key, count).map(|slot| slot as usize);
         }
-        let begins_by =
+        let starts_at_or_before =
             |entry: &MapEntry| entry.span.range().is_some_and(|range| range.start.as_ref() <= key);
-        self.partitions.partition_point(begins_by).checked_sub(1)
+        self.partitions.partition_point(starts_at_or_before).checked_sub(1)
     }
 
     /// Returns the hosts that are not draining.

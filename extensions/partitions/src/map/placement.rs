@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Stage {
     /// The initial members are bootstrapping the group. It holds no data, so it may still be replaced by another group.
-    Founding,
+    #[serde(rename = "Founding")]
+    Bootstrapping,
     /// Every initial member has its first entry on disk. The group is receiving its keys, and is never abandoned.
     Opening,
     /// The group serves its keys.
@@ -29,11 +30,11 @@ pub struct Placement {
 
 impl Placement {
     /// Returns the placement of a new group. The `hosts` that are in `initial_members` bootstrap it; the others join afterwards.
-    pub(super) fn new(hosts: &[NodeId], founders: &[NodeId], epoch: u64) -> Self {
+    pub(super) fn new(hosts: &[NodeId], initial_members: &[NodeId], epoch: u64) -> Self {
         let mut hosts = hosts.to_vec();
         hosts.sort_unstable();
-        let joining = hosts.iter().copied().filter(|host| !founders.contains(host)).collect();
-        Self { stage: Stage::Founding, epoch, hosts, joining, leaving: Vec::new() }
+        let joining = hosts.iter().copied().filter(|host| !initial_members.contains(host)).collect();
+        Self { stage: Stage::Bootstrapping, epoch, hosts, joining, leaving: Vec::new() }
     }
 
     /// Returns the target voters, sorted by id.
@@ -71,13 +72,13 @@ impl Placement {
     }
 
     /// Returns the initial members. Meaningful only while the group is bootstrapping.
-    pub(crate) fn founders(&self) -> Vec<NodeId> {
+    pub(crate) fn initial_members(&self) -> Vec<NodeId> {
         self.hosts.iter().copied().filter(|host| self.is_settled_on(*host)).collect()
     }
 
     /// Returns true if `initial_members` are a majority of the hosts. A minority could be partitioned from the rest, and then unable to add them.
-    pub(crate) fn is_majority(&self, founders: &[NodeId]) -> bool {
-        2 * self.hosts.iter().filter(|host| founders.contains(host)).count() > self.hosts.len()
+    pub(crate) fn is_majority(&self, initial_members: &[NodeId]) -> bool {
+        2 * self.hosts.iter().filter(|host| initial_members.contains(host)).count() > self.hosts.len()
     }
 
     /// Replaces the host `from` by the host `to`. An earlier move may still be in progress.
@@ -109,7 +110,7 @@ impl fmt::Display for Placement {
             }
         }
         match self.stage {
-            Stage::Founding => f.write_str(" (being founded)"),
+            Stage::Bootstrapping => f.write_str(" (bootstrapping)"),
             Stage::Opening => f.write_str(" (being given its keys)"),
             Stage::Serving => Ok(()),
         }

@@ -36,7 +36,7 @@ impl Plan {
         let mut draft = Draft::of(map);
         let before = draft.held.clone();
         draft.drain();
-        while draft.even_out() {}
+        while draft.rebalance_one() {}
         let mut moves: Vec<Move> = votes_to_move(map).collect();
         // Derive the moves from the difference, so that a replica that the draft moved twice is moved once.
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
@@ -89,7 +89,7 @@ impl<'a> Draft<'a> {
 
     fn movable(&self, host: NodeId) -> impl Iterator<Item = GroupId> + '_ {
         let held = self.held.get(&host).into_iter().flatten().copied();
-        held.filter(|group| self.map.stage(*group) != Some(Stage::Founding))
+        held.filter(|group| self.map.stage(*group) != Some(Stage::Bootstrapping))
     }
 
     fn shift(&mut self, Move { group, from, to }: Move) {
@@ -110,7 +110,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Moves one replica from a more loaded host to the least loaded host. Each move lowers the sum of squared loads, so repetition terminates.
-    fn even_out(&mut self) -> bool {
+    fn rebalance_one(&mut self) -> bool {
         let mut hosts: Vec<NodeId> = self.map.active_hosts().collect();
         hosts.sort_by_key(|host| Reverse(self.load(*host)));
         let Some(&to) = hosts.last() else { return false };

@@ -9,7 +9,7 @@ use super::change::Change;
 use super::layout::{Layout, Scheme};
 use super::plan::{Move, Plan};
 use super::*;
-use crate::tests::properties::tiles;
+use crate::tests::properties::covers_all_keys;
 use crate::{Error, mutation};
 
 fn hosts(count: u64) -> Vec<NodeId> {
@@ -26,40 +26,40 @@ fn serving(scheme: Scheme, count: u64, copies: usize) -> Map {
 /// Applies all reports that the map waits for.
 fn complete(map: &mut Map) {
     for (group, Placement { epoch, .. }) in map.groups.clone() {
-        for report in [Change::Founded(group), Change::Opened(group), Change::Settled { group, epoch }] {
+        for report in [Change::Bootstrapped(group), Change::Opened(group), Change::Settled { group, epoch }] {
             map.apply(report).unwrap();
         }
     }
     assert!(map.is_settled(), "{map}");
 }
 
-fn any_change(map: &Map, dice: &mut Prng) -> Change {
-    let group = match dice.below(u64::from(map.numbered) + 2) as u32 {
+fn any_change(map: &Map, prng: &mut Prng) -> Change {
+    let group = match prng.below(u64::from(map.numbered) + 2) as u32 {
         0 => GroupId::ZERO,
         number => GroupId(Map::FIRST_GROUP.0 + number - 1),
     };
-    let [host, to] = [(); 2].map(|()| NodeId(1 + dice.below(6)));
-    let founders = hosts(6).into_iter().filter(|_| dice.below(5) > 0).collect();
-    match dice.below(12) {
+    let [host, to] = [(); 2].map(|()| NodeId(1 + prng.below(6)));
+    let initial_members = hosts(6).into_iter().filter(|_| prng.below(5) > 0).collect();
+    match prng.below(12) {
         0 => Change::AddHost { host, address: String::new() },
         1 => Change::Drain(host),
         2 => Change::RemoveHost(host),
         3 | 4 => Change::Move(
             vec![Move { group, from: host, to }, Move { group, from: to, to: host }]
-                [..=dice.below(2) as usize]
+                [..=prng.below(2) as usize]
                 .to_vec(),
         ),
-        5 | 6 => Change::Split { at: vec![b'a'; dice.below(9) as usize].into(), founders },
-        7 => Change::Refound { group, founders },
-        8 => Change::Founded(group),
+        5 | 6 => Change::Split { at: vec![b'a'; prng.below(9) as usize].into(), initial_members },
+        7 => Change::Rebootstrap { group, initial_members },
+        8 => Change::Bootstrapped(group),
         9 => Change::Opened(group),
-        10 => Change::Settled { group, epoch: map.placement(group).map_or(0, |it| it.epoch - dice.below(2)) },
+        10 => Change::Settled { group, epoch: map.placement(group).map_or(0, |it| it.epoch - prng.below(2)) },
         _ => Change::Started(Some(Layout { scheme: Scheme::Hash(2), hosts: hosts(1), copies: 1 })),
     }
 }
 
 /// Returns the invariant that a change has violated, if any.
-fn breach(old: &Map, new: &Map, change: &Change, outcome: &Result<(), Error>) -> Option<&'static str> {
+fn violation(old: &Map, new: &Map, change: &Change, outcome: &Result<(), Error>) -> Option<&'static str> {
     let named =
         new.partitions.iter().flat_map(|it| it.split.iter().map(|split| split.group).chain([it.group]));
     let is_sound = |it: &Placement| {
@@ -69,38 +69,38 @@ fn breach(old: &Map, new: &Map, change: &Change, outcome: &Result<(), Error>) ->
             && replicas.iter().all(|host| new.hosts.contains_key(host))
     };
     let keeps_replicas = |(group, before): (GroupId, &Placement)| match new.placement(group) {
-        None => before.stage == Stage::Founding,
+        None => before.stage == Stage::Bootstrapping,
         Some(_) if *change == (Change::Settled { group, epoch: before.epoch }) => true,
         Some(after) => before.replicas().all(|host| after.has_replica_on(host)),
     };
     let rules = [
-        (tiles(new), "ranges overlap, or leave a gap"),
+        (covers_all_keys(new), "ranges overlap, or leave a gap"),
         (outcome.is_ok() || old == new, "a refused change has had an effect"),
         ((old == new) == (old.epoch == new.epoch), "two maps have one epoch, or one map two"),
         (
             named.chain([GroupId::ZERO]).collect::<BTreeSet<_>>().iter().eq(new.groups.keys()),
-            "a group is astray",
+            "the groups differ from those that the partitions name",
         ),
         (new.groups.values().all(is_sound), "a group has other than three hosts, or unknown ones"),
         (old.groups().all(keeps_replicas), "a replica that may hold data is given up"),
     ];
-    rules.into_iter().find(|(holds, _)| !holds).map(|(_, breach)| breach)
+    rules.into_iter().find(|(holds, _)| !holds).map(|(_, violation)| violation)
 }
 
 fn random_run(seed: u64) -> Result<Map, String> {
-    let (mut map, mut dice) = (serving(Scheme::Range(Vec::new()), 4, 3), Prng(seed));
+    let (mut map, mut prng) = (serving(Scheme::Range(Vec::new()), 4, 3), Prng(seed));
     for _ in 0..300 {
-        let (old, change) = (map.clone(), any_change(&map, &mut dice));
+        let (old, change) = (map.clone(), any_change(&map, &mut prng));
         let outcome = map.apply(change.clone());
-        if let Some(breach) = breach(&old, &map, &change, &outcome) {
-            return Err(format!("seed {seed}: {breach}: {change:?} on\n{old}"));
+        if let Some(violation) = violation(&old, &map, &change, &outcome) {
+            return Err(format!("seed {seed}: {violation}: {change:?} on\n{old}"));
         }
     }
     Ok(map)
 }
 
 #[test]
-fn ranges_tile_the_keys_and_no_replica_is_lost_in_any_order_of_changes() {
+fn map_random_changes_keep_invariants() {
     let maps = (0..20).map(|seed| random_run(seed).unwrap());
     assert!(maps.map(|map| map.partitions.len()).max() > Some(2), "too little has happened");
     for bug in ["map/open-group-given-up", "map/old-range-kept"] {
@@ -110,7 +110,7 @@ fn ranges_tile_the_keys_and_no_replica_is_lost_in_any_order_of_changes() {
 }
 
 #[test]
-fn a_key_is_found_in_the_partition_that_contains_it() {
+fn partition_of_any_key_contains_key() {
     let maps = (0..10).map(|seed| random_run(seed).unwrap()).chain([serving(Scheme::Hash(7), 3, 3)]);
     for map in maps {
         for key in
@@ -137,7 +137,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_new_host_gets_its_share_and_nothing_else_moves(slots in 1..60_u32, count in 3..8_u64, copies in 1..=3_usize) {
+    fn plan_new_host_moves_only_its_share(slots in 1..60_u32, count in 3..8_u64, copies in 1..=3_usize) {
         let mut map = serving(Scheme::Hash(slots), count, copies);
         prop_assert!(is_even(&map) && Plan::of(&map).moves().is_empty());
         map.apply(Change::AddHost { host: NodeId(9), address: String::new() }).unwrap();
@@ -151,12 +151,12 @@ proptest! {
     }
 
     #[test]
-    fn the_plan_for_any_map_empties_drained_hosts_and_evens_out_the_others(seed: u64) {
+    fn plan_any_map_empties_draining_hosts_and_balances(seed: u64) {
         let mut map = random_run(seed).unwrap();
         map.clone().apply(Change::Move(Plan::of(&map).moves().to_vec())).unwrap();
         complete(&mut map);
         map.apply(Change::Move(Plan::of(&map).moves().to_vec())).unwrap();
-        prop_assert!(Plan::of(&map).moves().is_empty(), "moves under way count as done");
+        prop_assert!(Plan::of(&map).moves().is_empty(), "moves in progress count as done");
         complete(&mut map);
         prop_assert!(is_even(&map), "{}", map);
         for host in hosts(6).into_iter().filter(|host| map.is_draining(*host)).collect::<Vec<_>>() {
@@ -166,7 +166,7 @@ proptest! {
 }
 
 #[test]
-fn a_plan_and_a_map_are_shown_to_operators() {
+fn display_plan_and_map_match_expected_text() {
     let mut map = serving(Scheme::Range(vec!["g".into()]), 4, 3);
     assert_eq!(Plan::of(&map).to_string(), "nothing has to move");
     map.apply(Change::Drain(NodeId(3))).unwrap();
@@ -175,17 +175,20 @@ fn a_plan_and_a_map_are_shown_to_operators() {
                  replicas: host 1 2 -> 2, host 2 2 -> 2, host 3 1 -> 0, host 4 1 -> 2";
     assert_eq!(plan.to_string(), shown);
     map.apply(Change::Move(plan.moves()[1..].to_vec())).unwrap();
-    map.apply(Change::Split { at: "p".into(), founders: hosts(2) }).unwrap();
+    map.apply(Change::Split { at: "p".into(), initial_members: hosts(2) }).unwrap();
     let shown = r#"epoch 8, decided on 1, 2, 3
 "".."g": group 1000000 on 1, 2, 4 (joining: 4) (leaving: 3)
-"g"..: group 1000001 on 1, 2, 4; splits at "p" into group 1000002 on 1, 2, 4 (joining: 4) (being founded)"#;
+"g"..: group 1000001 on 1, 2, 4; splits at "p" into group 1000002 on 1, 2, 4 (joining: 4) (bootstrapping)"#;
     assert_eq!(map.to_string(), shown);
 }
 
 #[test]
-fn what_cannot_be_done_is_refused_with_its_remedy() {
+fn apply_invalid_change_fails_with_remedy() {
     let (ranges, group) = (serving(Scheme::Range(Vec::new()), 3, 3), Map::FIRST_GROUP);
-    let split = |at: Vec<u8>, founders| Change::Split { at: at.into(), founders: hosts(founders) };
+    let split = |at: Vec<u8>, initial_members| Change::Split {
+        at: at.into(),
+        initial_members: hosts(initial_members),
+    };
     let step = |from, to| Change::Move(vec![Move { group, from: NodeId(from), to: NodeId(to) }]);
     let cases = [
         (&serving(Scheme::Hash(4), 3, 3), split(vec![1], 3), "fixed partitions do not split"),
@@ -206,8 +209,8 @@ fn what_cannot_be_done_is_refused_with_its_remedy() {
 
 /// Logs and snapshots of released versions hold these bytes.
 #[test]
-fn the_byte_forms_stay() {
-    let split = Change::Split { at: "p".into(), founders: hosts(2) };
+fn encoding_matches_released_bytes() {
+    let split = Change::Split { at: "p".into(), initial_members: hosts(2) };
     assert_eq!(split.into_bytes().unwrap(), b"\x05\x01p\x02\x01\x02"[..]);
     let map = serving(Scheme::Hash(1), 1, 1).into_bytes().unwrap();
     let partition = b"\x01\x01\x00\x01\xc0\x84\x3d\x00";

@@ -4,7 +4,7 @@
 use consensus_api::{GroupId, Membership, NodeId, StateMachine};
 use node::{Node, StoreRefusal};
 
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
@@ -15,6 +15,7 @@ use crate::reconciler::take_step;
 use crate::rpc::message::Presence;
 use crate::shard::transfer::Step;
 
+/// A single membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MemberStep {
     Add(NodeId),
@@ -43,8 +44,8 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
 
 /// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
 /// change, which the next audit reverts.
-pub(super) async fn align<S: Partition, M: StateMachine>(
-    context: &Site<S>,
+pub(super) async fn reconcile<S: Partition, M: StateMachine>(
+    context: &HostContext<S>,
     group: GroupId,
     replica: &Node<M>,
 ) -> Result<(), Error> {
@@ -52,9 +53,10 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
         let map = context.current_map().await?;
         let members = replica.members().await?;
         if members.is_joint() {
-            return Err(Error::unavailable("a change of members is under way"));
+            return Err(Error::unavailable("a membership change is in progress"));
         }
-        if let Some(host) = without_its_log(context, group, &members, &replica.status().refused_stores).await
+        if let Some(host) =
+            member_with_lost_log(context, group, &members, &replica.status().refused_stores).await
         {
             tracing::warn!("host {host} has lost its log of group {group}; it is removed, and added again");
             replica.remove(host).await?;
@@ -82,8 +84,8 @@ pub(super) async fn align<S: Partition, M: StateMachine>(
 
 /// Returns a member that the group rejects because its `StoreId` differs from the recorded id. Confirms this with the host, because late
 /// frames from a removed replica are rejected in the same way.
-async fn without_its_log<S: Partition>(
-    context: &Site<S>,
+async fn member_with_lost_log<S: Partition>(
+    context: &HostContext<S>,
     group: GroupId,
     members: &Membership,
     refusals: &[StoreRefusal],
@@ -99,7 +101,7 @@ async fn without_its_log<S: Partition>(
 
 /// Returns the first step whose host is ready. A new host serves no calls before it has the map, so it is added to group 0 without a probe.
 async fn first_possible<S: Partition>(
-    context: &Site<S>,
+    context: &HostContext<S>,
     map: &Map,
     group: GroupId,
     steps: &[MemberStep],
@@ -125,7 +127,8 @@ async fn first_possible<S: Partition>(
 /// Returns true if the host has applied the move. A lagging host may still run a replica from before an earlier move away, and removes
 /// that log, with its votes, when it catches up.
 fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
-    let mut knows_the_move = map.placement(group).is_some_and(|placement| presence.kept >= placement.epoch);
+    let mut knows_the_move =
+        map.placement(group).is_some_and(|placement| presence.applied_epoch >= placement.epoch);
     knows_the_move |= mutated("steward/old-replica-promoted");
     knows_the_move && (presence.runs || group == GroupId::ZERO)
 }
@@ -157,7 +160,7 @@ async fn change<M: StateMachine>(
 /// Reports the move as complete, after which hosts remove their logs. An engine may use an uncommitted membership, so a barrier entry
 /// is committed first.
 async fn report<S: Partition, M: StateMachine>(
-    context: &Site<S>,
+    context: &HostContext<S>,
     map: &Map,
     group: GroupId,
     replica: &Node<M>,

@@ -18,13 +18,13 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
-use crate::context::Site;
+use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
 use crate::partition::Partition;
 use crate::router::Router;
-use crate::shard::request::{Order, Reply, step_bytes};
+use crate::shard::request::{Reply, ShardCommand, step_bytes};
 use crate::shard::transfer::{Progress, Step};
 use crate::timer::unless;
 
@@ -32,14 +32,15 @@ use crate::timer::unless;
 /// or a member may have lost its log.
 const AUDIT_EVERY: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent jobs other than moves and splits.
-const SMALL_DUTIES_MAX: usize = 64;
+const SMALL_JOBS_MAX: usize = 64;
 
+/// A unit of work that the map requires of a group's leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Duty {
+enum Job {
     /// Report that the group is bootstrapped.
-    Found(GroupId),
+    Bootstrap(GroupId),
     /// Replace the group if an initial member is unreachable. Run by the leader of the map.
-    Refound(GroupId),
+    Rebootstrap(GroupId),
     /// Open an initial partition.
     Open(GroupId),
     /// Transfer the upper half of the group to its new group.
@@ -56,12 +57,12 @@ enum Queue {
     Small,
 }
 
-impl Duty {
+impl Job {
     /// Returns the group whose leader runs the job.
     const fn led_by(self) -> GroupId {
         match self {
-            Self::Refound(_) => GroupId::ZERO,
-            Self::Found(group) | Self::Open(group) | Self::Split(group) | Self::Members(group) => group,
+            Self::Rebootstrap(_) => GroupId::ZERO,
+            Self::Bootstrap(group) | Self::Open(group) | Self::Split(group) | Self::Members(group) => group,
         }
     }
 
@@ -75,44 +76,46 @@ impl Duty {
 
     /// Returns the jobs that `map` requires, for all groups.
     fn all_in(map: &Map) -> BTreeSet<Self> {
-        let mut duties = BTreeSet::new();
+        let mut jobs = BTreeSet::new();
         for (group, placement) in map.groups() {
-            if placement.stage == Stage::Founding {
-                duties.extend([Self::Found(group), Self::Refound(group)]);
+            if placement.stage == Stage::Bootstrapping {
+                jobs.extend([Self::Bootstrap(group), Self::Rebootstrap(group)]);
             } else if !placement.is_settled() {
-                duties.insert(Self::Members(group));
+                jobs.insert(Self::Members(group));
             }
         }
         let is_opening = |group| map.stage(group) == Some(Stage::Opening);
         for partition in map.partitions() {
-            duties.extend(is_opening(partition.group).then_some(Self::Open(partition.group)));
+            jobs.extend(is_opening(partition.group).then_some(Self::Open(partition.group)));
             let splits = partition.split.as_ref().is_some_and(|split| is_opening(split.group));
-            duties.extend(splits.then_some(Self::Split(partition.group)));
+            jobs.extend(splits.then_some(Self::Split(partition.group)));
         }
-        duties
+        jobs
     }
 
-    async fn carry_out<S: Partition>(self, router: Arc<Router<S>>) -> Result<(), Error> {
+    async fn execute<S: Partition>(self, router: Arc<Router<S>>) -> Result<(), Error> {
         let context = &*router.context;
         match self {
-            Self::Found(group) => bootstrap::report(context, group).await,
-            Self::Refound(group) => bootstrap::replace(context, group).await,
+            Self::Bootstrap(group) => bootstrap::report(context, group).await,
+            Self::Rebootstrap(group) => bootstrap::replace(context, group).await,
             Self::Open(group) => bootstrap::open(context, group).await,
-            Self::Split(group) => split::hand_over(&router, group).await,
-            Self::Members(GroupId::ZERO) => members::align(context, GroupId::ZERO, &context.core).await,
+            Self::Split(group) => split::run(&router, group).await,
+            Self::Members(GroupId::ZERO) => {
+                members::reconcile(context, GroupId::ZERO, &context.map_replica).await
+            }
             Self::Members(group) => {
                 let replica =
                     context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
-                members::align(context, group, &replica).await
+                members::reconcile(context, group, &replica).await
             }
         }
     }
 }
 
-impl fmt::Display for Duty {
+impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Found(group) | Self::Refound(group) => write!(f, "found group {group}"),
+            Self::Bootstrap(group) | Self::Rebootstrap(group) => write!(f, "bootstrap group {group}"),
             Self::Open(group) => write!(f, "open group {group}"),
             Self::Split(group) => write!(f, "split group {group}"),
             Self::Members(group) => write!(f, "change the members of group {group}"),
@@ -120,20 +123,21 @@ impl fmt::Display for Duty {
     }
 }
 
-pub(crate) struct Steward<S: Partition> {
+/// The task that runs the jobs of the groups that this host leads.
+pub(crate) struct Reconciler<S: Partition> {
     router: Arc<Router<S>>,
     /// The pending jobs, each with the earliest time of its next attempt.
-    open: BTreeMap<Duty, Time>,
-    running: BTreeSet<Duty>,
-    work: FuturesUnordered<BoxFuture<'static, (Duty, Result<(), Error>)>>,
+    open: BTreeMap<Job, Time>,
+    running: BTreeSet<Job>,
+    work: FuturesUnordered<BoxFuture<'static, (Job, Result<(), Error>)>>,
     /// The last logged error of each failing job.
-    obstacles: BTreeMap<Duty, Error>,
+    last_errors: BTreeMap<Job, Error>,
 }
 
-impl<S: Partition> Steward<S> {
+impl<S: Partition> Reconciler<S> {
     pub(crate) fn new(router: Arc<Router<S>>) -> Self {
-        let (open, running, obstacles) = Default::default();
-        Self { router, open, running, work: FuturesUnordered::new(), obstacles }
+        let (open, running, last_errors) = Default::default();
+        Self { router, open, running, work: FuturesUnordered::new(), last_errors }
     }
 
     /// Runs jobs until the partitions stop.
@@ -151,25 +155,27 @@ impl<S: Partition> Steward<S> {
             }
             self.begin_due();
             // There is no notification of leader changes, so pending jobs are polled.
-            let look_at =
+            let poll_at =
                 if self.open.is_empty() { audit_at } else { context.after(context.config.probe_timeout / 8) };
-            let newer = context.map_where(look_at, |newer| newer.epoch() > map.epoch());
+            let newer = context.map_where(poll_at, |newer| newer.epoch() > map.epoch());
             let ended = unless(self.next_ends(), newer).await.transpose()?.is_none();
             let latest = context.latest.get();
-            is_outdated = ended
-                || latest.epoch() > map.epoch()
-                || self.open.contains_key(&Duty::Members(GroupId::ZERO));
+            is_outdated =
+                ended || latest.epoch() > map.epoch() || self.open.contains_key(&Job::Members(GroupId::ZERO));
             map = latest;
         }
     }
 
+    /// Recomputes the pending jobs. An audit also checks the membership of groups that the map shows as settled.
     fn review(&mut self, map: &Map, is_audit: bool) {
         let context = &*self.router.context;
-        let mut duties = Duty::all_in(map);
-        let is_suspect = |group: GroupId| is_audit || self.open.contains_key(&Duty::Members(group));
-        for (group, placement) in map.groups().filter(|(_, placement)| placement.stage != Stage::Founding) {
+        let mut jobs = Job::all_in(map);
+        let is_suspect = |group: GroupId| is_audit || self.open.contains_key(&Job::Members(group));
+        for (group, placement) in
+            map.groups().filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
+        {
             let status = match group {
-                GroupId::ZERO => Some(context.core.status()),
+                GroupId::ZERO => Some(context.map_replica.status()),
                 _ if placement.is_settled() && is_suspect(group) && context.leads(group) => {
                     context.replica(group).map(|replica| replica.status())
                 }
@@ -178,69 +184,73 @@ impl<S: Partition> Steward<S> {
             let Some(status) = status else { continue };
             let may_lack_a_log = is_audit && !status.refused_stores.is_empty();
             if may_lack_a_log || !members::steps(map, group, &status.membership).is_empty() {
-                duties.insert(Duty::Members(group));
+                jobs.insert(Job::Members(group));
             }
         }
-        duties.retain(|duty| map.placement(duty.led_by()).is_some_and(|led| led.has_replica_on(context.id)));
-        let due = |duty: Duty| match (self.open.get(&duty), duty) {
+        jobs.retain(|job| map.placement(job.led_by()).is_some_and(|led| led.has_replica_on(context.id)));
+        let due = |job: Job| match (self.open.get(&job), job) {
             (Some(due), _) => *due,
-            (None, Duty::Refound(_)) => context.after(context.config.founding_timeout),
+            (None, Job::Rebootstrap(_)) => context.after(context.config.founding_timeout),
             (None, _) => Time::ZERO,
         };
-        self.open = duties.into_iter().map(|duty| (duty, due(duty))).collect();
-        self.obstacles.retain(|duty, _| self.open.contains_key(duty));
+        self.open = jobs.into_iter().map(|job| (job, due(job))).collect();
+        self.last_errors.retain(|job, _| self.open.contains_key(job));
     }
 
     /// Starts the due jobs, longest waiting first, so that failing jobs do not starve others.
     fn begin_due(&mut self) {
         let context = &*self.router.context;
         let now = context.clock.now();
-        let due = self.open.iter().filter(|(duty, due)| **due <= now && !self.running.contains(duty));
-        let mut due: Vec<(Time, Duty)> = due.map(|(duty, due)| (*due, *duty)).collect();
+        let due = self.open.iter().filter(|(job, due)| **due <= now && !self.running.contains(job));
+        let mut due: Vec<(Time, Job)> = due.map(|(job, due)| (*due, *job)).collect();
         // A split that was attempted before has priority: it may have sealed its half.
-        due.sort_unstable_by_key(|&(due, duty)| {
-            (!matches!(duty, Duty::Split(_)) || due == Time::ZERO, due, duty)
+        due.sort_unstable_by_key(|&(due, job)| {
+            (!matches!(job, Job::Split(_)) || due == Time::ZERO, due, job)
         });
-        let mut rooms = [context.config.changes_max, context.config.changes_max, SMALL_DUTIES_MAX];
-        for duty in &self.running {
-            rooms[duty.queue() as usize] -= 1;
+        let mut capacities = [context.config.changes_max, context.config.changes_max, SMALL_JOBS_MAX];
+        for job in &self.running {
+            capacities[job.queue() as usize] -= 1;
         }
-        for (_, duty) in due {
-            let room = &mut rooms[duty.queue() as usize];
-            if *room > 0 && context.leads(duty.led_by()) {
-                *room -= 1;
-                self.running.insert(duty);
-                self.work
-                    .push(duty.carry_out(self.router.clone()).map(move |outcome| (duty, outcome)).boxed());
+        for (_, job) in due {
+            let capacity = &mut capacities[job.queue() as usize];
+            if *capacity > 0 && context.leads(job.led_by()) {
+                *capacity -= 1;
+                self.running.insert(job);
+                self.work.push(job.execute(self.router.clone()).map(move |outcome| (job, outcome)).boxed());
             }
         }
     }
 
     /// Waits for a job to end, and then collects all ended jobs, so that one review covers them.
     async fn next_ends(&mut self) {
-        let Some(first) = self.work.next().await else { return pending().await };
-        self.ended(first);
-        while let Some(Some(next)) = self.work.next().now_or_never() {
-            self.ended(next);
+        let Some((job, outcome)) = self.work.next().await else { return pending().await };
+        self.ended(job, outcome);
+        while let Some(Some((job, outcome))) = self.work.next().now_or_never() {
+            self.ended(job, outcome);
         }
     }
 
-    fn ended(&mut self, (duty, outcome): (Duty, Result<(), Error>)) {
+    fn ended(&mut self, job: Job, outcome: Result<(), Error>) {
         let context = &*self.router.context;
-        self.running.remove(&duty);
-        self.open.entry(duty).and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
-        if let Err(obstacle) = outcome
-            && self.obstacles.insert(duty, obstacle.clone()).as_ref() != Some(&obstacle)
+        self.running.remove(&job);
+        self.open.entry(job).and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
+        if let Err(error) = outcome
+            && self.last_errors.insert(job, error.clone()).as_ref() != Some(&error)
         {
-            tracing::info!(host = context.id.0, "the attempt to {duty} is repeated: {obstacle}");
+            tracing::info!(host = context.id.0, "the attempt to {job} is repeated: {error}");
         }
     }
 }
 
 /// Proposes a step through the local replica of `group`.
-async fn take_step<S: Partition>(context: &Site<S>, group: GroupId, step: Step) -> Result<Progress, Error> {
-    let order = step_bytes(&step).and_then(Order::<S::Command>::decode).map_err(Error::unreadable)?;
-    progress_of(context.execute(group, order).await?)
+async fn take_step<S: Partition>(
+    context: &HostContext<S>,
+    group: GroupId,
+    step: Step,
+) -> Result<Progress, Error> {
+    let shard_command =
+        step_bytes(&step).and_then(ShardCommand::<S::Command>::decode).map_err(Error::unreadable)?;
+    progress_of(context.execute(group, shard_command).await?)
 }
 
 fn progress_of<T>(reply: Reply<T>) -> Result<Progress, Error> {

@@ -9,21 +9,22 @@ use std::collections::BTreeMap;
 use consensus_api::{Frame, NodeId};
 
 use crate::mutation::mutated;
-use crate::rpc::message::{CallId, Life};
+use crate::rpc::message::{CallId, Incarnation};
 
 /// Maximum number of commands recorded for one caller.
 pub(super) const CALLS_MAX: usize = 1 << 16;
 /// Maximum bytes of responses cached for one caller.
 pub(super) const ANSWER_BYTES_MAX: usize = 16 << 20;
 
+/// The received commands of each calling host, with their cached responses.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct DedupTable {
     callers: BTreeMap<NodeId, Caller>,
 }
 
 #[derive(Default)]
 struct Caller {
-    life: Life,
+    incarnation: Incarnation,
     /// Calls with lower numbers are ignored.
     floor: u64,
     taken: BTreeMap<u64, Option<Frame>>,
@@ -38,17 +39,17 @@ pub(crate) enum Admission {
     Ignored,
 }
 
-impl Ledger {
+impl DedupTable {
     /// Records a call. Returns [`Admission::New`] at most once for each call.
     pub(crate) fn admit(&mut self, from: NodeId, id: CallId, floor: u64) -> Admission {
         let caller = self.callers.entry(from).or_default();
-        if id.life > caller.life {
-            *caller = Caller { life: id.life, ..Caller::default() };
+        if id.incarnation > caller.incarnation {
+            *caller = Caller { incarnation: id.incarnation, ..Caller::default() };
         }
         if mutated("exchange/duplicates-carried-out") {
             return Admission::New;
         }
-        if id.life < caller.life || id.number < caller.floor {
+        if id.incarnation < caller.incarnation || id.number < caller.floor {
             return Admission::Ignored;
         }
         if let Some(answer) = caller.taken.get(&id.number) {
@@ -59,8 +60,10 @@ impl Ledger {
         Admission::New
     }
 
+    /// Caches the response to an admitted call, if it fits into `ANSWER_BYTES_MAX`.
     pub(crate) fn answered(&mut self, from: NodeId, id: CallId, answer: &Frame) {
-        let Some(caller) = self.callers.get_mut(&from).filter(|caller| caller.life == id.life) else {
+        let Some(caller) = self.callers.get_mut(&from).filter(|caller| caller.incarnation == id.incarnation)
+        else {
             return;
         };
         if let Some(kept @ None) = caller.taken.get_mut(&id.number)

@@ -11,15 +11,18 @@ const VERSION: u8 = 1;
 
 /// One run of a host's partitions, identified by the index of the map log entry that recorded its start. Later runs have higher values.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Life(pub(crate) u64);
+#[serde(rename = "Life")]
+pub(crate) struct Incarnation(pub(crate) u64);
 
 /// The id of a call, unique among all calls that its host ever makes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct CallId {
-    pub(crate) life: Life,
+    #[serde(rename = "life")]
+    pub(crate) incarnation: Incarnation,
     pub(crate) number: u64,
 }
 
+/// The operation that a call requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Kind {
     /// Requests the [`Presence`] of the group.
@@ -32,7 +35,7 @@ pub(crate) enum Kind {
     /// A command. Only the incarnation `to` may execute it, because only that incarnation can detect a duplicate.
     Command {
         group: GroupId,
-        to: Life,
+        to: Incarnation,
     },
 }
 
@@ -55,9 +58,11 @@ pub(crate) struct Presence {
     /// The `StoreId` that the group has recorded for this host, if the replica runs on a different log.
     pub(crate) lacks_log: Option<u128>,
     /// The epoch of the last map by which the host started and removed replicas. The host never acts on an older map.
-    pub(crate) kept: u64,
+    #[serde(rename = "kept")]
+    pub(crate) applied_epoch: u64,
 }
 
+/// The header of an RPC frame.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Head {
     Call {
@@ -69,7 +74,8 @@ pub(crate) enum Head {
     Answer {
         id: CallId,
         /// The incarnation that responds.
-        life: Life,
+        #[serde(rename = "life")]
+        incarnation: Incarnation,
         /// The leader of the group, as a hint for the next call.
         leader: Option<NodeId>,
         outcome: Result<(), Error>,
@@ -79,7 +85,7 @@ pub(crate) enum Head {
 impl Head {
     pub(crate) fn frame(&self, body: Bytes) -> Frame {
         let head =
-            postcard::to_extend(self, vec![VERSION]).expect("a head has a byte form, and a vector has room");
+            postcard::to_extend(self, vec![VERSION]).expect("encoding a head into a vector cannot fail");
         Frame { head: head.into(), body }
     }
 

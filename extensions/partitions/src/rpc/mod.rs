@@ -19,19 +19,20 @@ use consensus_api::{
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::rpc::message::{CallId, Head, Kind, Life, Presence};
+use crate::rpc::message::{CallId, Head, Incarnation, Kind, Presence};
 use crate::timer::{sleep_until, unless};
 
 /// Time for which an unresponsive host is tried last, in multiples of `probe_timeout`.
 const SUSPECTED_FOR_TIMEOUTS: u32 = 10;
 
-pub(crate) struct Exchange {
+/// The RPC endpoint of a host: its channel, and its pending outgoing calls.
+pub(crate) struct Rpc {
     clock: Arc<dyn Clock>,
     probe_timeout: Duration,
     /// The transport channel; `None` after `close`.
     channel: Mutex<Option<Box<dyn Transport>>>,
     frame_bytes_max: usize,
-    life: OnceLock<Life>,
+    incarnation: OnceLock<Incarnation>,
     calls: Mutex<Calls>,
 }
 
@@ -40,17 +41,18 @@ struct Calls {
     numbered: u64,
     waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Answer>>,
     /// For each host, the time at which the last call ended, and the incarnation that responded (`None` after a timeout).
-    contacts: BTreeMap<NodeId, (Time, Option<Life>)>,
+    contacts: BTreeMap<NodeId, (Time, Option<Incarnation>)>,
 }
 
+/// The response to a call.
 pub(crate) struct Answer {
-    pub(crate) life: Life,
+    pub(crate) incarnation: Incarnation,
     pub(crate) leader: Option<NodeId>,
     pub(crate) outcome: Result<Bytes, Error>,
 }
 
 /// A guard that removes a call from `Calls::waiting` when it is dropped.
-struct Waiting<'a>(&'a Exchange, (NodeId, u64));
+struct Waiting<'a>(&'a Rpc, (NodeId, u64));
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
@@ -58,7 +60,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Exchange {
+impl Rpc {
     pub(crate) fn new(channel: impl Transport, clock: Arc<dyn Clock>, probe_timeout: Duration) -> Self {
         let frame_bytes_max = channel.frame_bytes_max();
         let channel = Mutex::new(Some(Box::new(channel) as Box<dyn Transport>));
@@ -67,18 +69,18 @@ impl Exchange {
             probe_timeout,
             channel,
             frame_bytes_max,
-            life: OnceLock::new(),
+            incarnation: OnceLock::new(),
             calls: Mutex::default(),
         }
     }
 
     /// Returns this host's incarnation, or `None` until the map has recorded this start. Until then the host neither sends nor serves calls.
-    pub(crate) fn life(&self) -> Option<Life> {
-        self.life.get().copied()
+    pub(crate) fn incarnation(&self) -> Option<Incarnation> {
+        self.incarnation.get().copied()
     }
 
-    pub(crate) fn begin(&self, life: Life) {
-        self.life.get_or_init(|| life);
+    pub(crate) fn begin(&self, incarnation: Incarnation) {
+        self.incarnation.get_or_init(|| incarnation);
     }
 
     /// Returns the channel to the host, and ends all pending calls.
@@ -107,30 +109,31 @@ impl Exchange {
     /// Delivers a response to its call, if the call is still pending.
     pub(crate) fn answered(&self, from: NodeId, id: CallId, answer: Answer) {
         let mut calls = self.calls();
-        if self.life() == Some(id.life)
+        if self.incarnation() == Some(id.incarnation)
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
-            calls.contacts.insert(from, (self.clock.now(), Some(answer.life)));
+            calls.contacts.insert(from, (self.clock.now(), Some(answer.incarnation)));
             // The caller may have just been cancelled.
             let _ = caller.send(answer);
         }
     }
 
     /// Returns the incarnation of `host`, if the host has responded within the last `probe_timeout`.
-    pub(crate) fn recently_heard(&self, host: NodeId) -> Option<Life> {
-        let (at, life) = *self.calls().contacts.get(&host)?;
-        life.filter(|_| self.clock.now() < at + self.probe_timeout)
+    pub(crate) fn recent_incarnation(&self, host: NodeId) -> Option<Incarnation> {
+        let (at, incarnation) = *self.calls().contacts.get(&host)?;
+        incarnation.filter(|_| self.clock.now() < at + self.probe_timeout)
     }
 
+    /// Returns true if the last call to `host` timed out recently.
     pub(crate) fn is_suspected(&self, host: NodeId) -> bool {
         let lately = |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
         matches!(self.calls().contacts.get(&host), Some((at, None)) if lately(*at))
     }
 
-    pub(crate) async fn probe(&self, host: NodeId, group: GroupId) -> Result<(Life, Presence), Error> {
+    pub(crate) async fn probe(&self, host: NodeId, group: GroupId) -> Result<(Incarnation, Presence), Error> {
         let deadline = self.clock.now() + self.probe_timeout;
         let answer = self.call(host, Kind::Probe(group), Bytes::new(), deadline).await?;
-        Ok((answer.life, Presence::decode(answer.outcome?).map_err(Error::unreadable)?))
+        Ok((answer.incarnation, Presence::decode(answer.outcome?).map_err(Error::unreadable)?))
     }
 
     /// Sends a call and waits for its response. A command that was sent and has no response by the deadline fails with an unknown outcome.
@@ -141,26 +144,27 @@ impl Exchange {
         body: Bytes,
         deadline: Time,
     ) -> Result<Answer, Error> {
-        let life = self.life().ok_or_else(|| Error::unavailable("this host has not reached the map yet"))?;
+        let incarnation =
+            self.incarnation().ok_or_else(|| Error::unavailable("this host has not synced the map yet"))?;
         let (sender, mut answer) = oneshot::channel();
         let (number, floor) = self.calls().begin(to, sender);
         let _waiting = Waiting(self, (to, number));
-        let frame = Head::Call { id: CallId { life, number }, floor, kind }.frame(body);
+        let frame = Head::Call { id: CallId { incarnation, number }, floor, kind }.frame(body);
         if frame.len() > self.frame_bytes_max {
             return Err(Error::too_large(frame.len(), self.frame_bytes_max));
         }
         if let Err(dropped) = self.send(to, kind.lane(), frame.clone()) {
             return Err(Error::unavailable(format!("host {to} cannot be called: {dropped}")));
         }
-        let mut patience = self.probe_timeout / 4;
+        let mut resend_after = self.probe_timeout / 4;
         loop {
-            let again_at = deadline.min(self.clock.now() + patience);
+            let again_at = deadline.min(self.clock.now() + resend_after);
             match unless(sleep_until(&*self.clock, again_at), &mut answer).await {
                 Some(Ok(answer)) => return Ok(answer),
                 None if again_at < deadline => _ = self.send(to, kind.lane(), frame.clone()),
                 None | Some(Err(_)) => break,
             }
-            patience = (patience * 2).min(self.probe_timeout * 2);
+            resend_after = (resend_after * 2).min(self.probe_timeout * 2);
         }
         self.calls().contacts.insert(to, (self.clock.now(), None));
         let reason = format!("host {to} does not answer");

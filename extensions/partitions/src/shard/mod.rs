@@ -16,7 +16,7 @@ use consensus_api::{ApplyContext, Failure, GroupId, StateMachine};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::shard::request::{Content, Order, Question, Reply};
+use crate::shard::request::{Content, Reply, ShardCommand, ShardQuery};
 use crate::shard::snapshot::ShardSnapshot;
 use crate::shard::transfer::{Incoming, Progress};
 use crate::span::Span;
@@ -24,6 +24,7 @@ use crate::span::Span;
 /// A function that creates an empty state machine.
 pub(crate) type Factory<S> = Arc<dyn Fn() -> S + Send + Sync>;
 
+/// The user's state machine, with the keys that it serves and the state of a split in progress.
 pub(crate) struct Shard<S> {
     /// The keys that the shard serves; `None` until it opens.
     span: Option<Span>,
@@ -50,25 +51,29 @@ impl<S: Partition> Shard<S> {
         self.version
     }
 
-    pub(crate) fn answer(&self, question: Question<S::Query>) -> Reply<S::Answer> {
-        let mut is_served = self.span().is_some_and(|span| question.is_within::<S>(span));
+    pub(crate) fn answer(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
+        let mut is_served = self.span().is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
-        if is_served { Reply::Done(self.state.query(question.query)) } else { Reply::Elsewhere }
+        if is_served { Reply::Done(self.state.query(shard_query.query)) } else { Reply::Elsewhere }
     }
 }
 
 impl<S: Partition> StateMachine for Shard<S> {
-    type Command = Order<S::Command>;
+    type Command = ShardCommand<S::Command>;
     type Response = Reply<S::Response>;
     type Snapshot = ShardSnapshot<S::Snapshot>;
 
     /// Not used by the node, which calls [`try_apply`](Self::try_apply).
-    fn apply(&mut self, at: ApplyContext, order: Self::Command) -> Self::Response {
-        self.try_apply(at, order).unwrap_or_else(|failure| Reply::Step(Progress::Refused(failure.0)))
+    fn apply(&mut self, at: ApplyContext, shard_command: Self::Command) -> Self::Response {
+        self.try_apply(at, shard_command).unwrap_or_else(|failure| Reply::Step(Progress::Refused(failure.0)))
     }
 
-    fn try_apply(&mut self, at: ApplyContext, order: Self::Command) -> Result<Self::Response, Failure> {
-        let command = match order.content {
+    fn try_apply(
+        &mut self,
+        at: ApplyContext,
+        shard_command: Self::Command,
+    ) -> Result<Self::Response, Failure> {
+        let command = match shard_command.content {
             Content::Command(command) => command,
             Content::Step(step) => return self.step(step).map(Reply::Step),
         };
@@ -106,8 +111,8 @@ impl<S: Partition> StateMachine for Shard<S> {
         self.state.machine_version()
     }
 
-    fn version_needed(order: &Self::Command) -> u32 {
-        match &order.content {
+    fn version_needed(shard_command: &Self::Command) -> u32 {
+        match &shard_command.content {
             Content::Command(command) => S::version_needed(command),
             Content::Step(step) => step.version_needed(),
         }

@@ -36,7 +36,7 @@ pub(crate) trait Request<S: Partition>: Payload {
 }
 
 /// A command of a shard with its encoding, so that it is encoded only once, however often it is routed.
-pub(crate) struct Order<C> {
+pub(crate) struct ShardCommand<C> {
     bytes: Bytes,
     pub(super) content: Content<C>,
 }
@@ -47,11 +47,11 @@ pub(super) enum Content<C> {
 }
 
 pub(crate) fn command_bytes(command: &impl Payload) -> Result<Bytes, PayloadError> {
-    behind(&[USER], command)
+    encode_with_header(&[USER], command)
 }
 
 pub(crate) fn step_bytes(step: &Step) -> Result<Bytes, PayloadError> {
-    behind(&[STEP], step)
+    encode_with_header(&[STEP], step)
 }
 
 /// Encodes a query. With a `span`, the query is routed by that span instead of its keys.
@@ -60,10 +60,13 @@ pub(crate) fn query_bytes(
     span: Option<&Span>,
     is_stale: bool,
 ) -> Result<Bytes, PayloadError> {
-    behind(&postcard::to_stdvec(&(is_stale, span)).map_err(|error| PayloadError(error.to_string()))?, query)
+    encode_with_header(
+        &postcard::to_stdvec(&(is_stale, span)).map_err(|error| PayloadError(error.to_string()))?,
+        query,
+    )
 }
 
-pub(crate) fn behind(header: &[u8], value: &impl Payload) -> Result<Bytes, PayloadError> {
+pub(crate) fn encode_with_header(header: &[u8], value: &impl Payload) -> Result<Bytes, PayloadError> {
     // Most values fit, and then need a single allocation.
     let mut bytes = BytesMut::with_capacity(256);
     bytes.put_slice(header);
@@ -72,10 +75,10 @@ pub(crate) fn behind(header: &[u8], value: &impl Payload) -> Result<Bytes, Paylo
 }
 
 fn unknown_kind() -> PayloadError {
-    PayloadError("it is of no kind that partitions know".to_owned())
+    PayloadError("unknown message type for partitions".to_owned())
 }
 
-impl<C: Payload> Payload for Order<C> {
+impl<C: Payload> Payload for ShardCommand<C> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         out.put_slice(&self.bytes);
         Ok(())
@@ -100,7 +103,7 @@ impl<C: Payload> Payload for Order<C> {
     }
 }
 
-impl<S: Partition> Request<S> for Order<S::Command> {
+impl<S: Partition> Request<S> for ShardCommand<S::Command> {
     type Output = S::Response;
 
     const IS_COMMAND: bool = true;
@@ -124,20 +127,20 @@ impl<S: Partition> Request<S> for Order<S::Command> {
 }
 
 /// A user's query with its consistency level and optional span.
-pub(crate) struct Question<Q> {
+pub(crate) struct ShardQuery<Q> {
     is_stale: bool,
     span: Option<Span>,
     pub(super) query: Q,
 }
 
-impl<Q> Question<Q> {
+impl<Q> ShardQuery<Q> {
     pub(super) fn is_within<S: Partition<Query = Q>>(&self, served: &Span) -> bool {
         self.span.as_ref().is_none_or(|span| served.covers(span))
             && served.contains_all(S::query_keys(&self.query))
     }
 }
 
-impl<Q: Payload> Payload for Question<Q> {
+impl<Q: Payload> Payload for ShardQuery<Q> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         out.put(query_bytes(&self.query, self.span.as_ref(), self.is_stale)?);
         Ok(())
@@ -150,7 +153,7 @@ impl<Q: Payload> Payload for Question<Q> {
     }
 }
 
-impl<S: Partition> Request<S> for Question<S::Query> {
+impl<S: Partition> Request<S> for ShardQuery<S::Query> {
     type Output = S::Answer;
 
     const IS_COMMAND: bool = false;
@@ -176,6 +179,7 @@ impl<S: Partition> Request<S> for Question<S::Query> {
     }
 }
 
+/// A shard's response to a command or a query.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Reply<T> {
     Done(T),

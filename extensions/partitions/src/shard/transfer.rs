@@ -21,7 +21,12 @@ pub(crate) enum Step {
     /// Stops serving the keys at or above `at`, and keeps their state for the group `to`.
     Seal { at: Key, to: GroupId },
     /// Delivers a chunk of a sealed half to its new group. The group starts to serve with the last chunk.
-    Take { parcel: Parcel, offset: u64, bytes: Bytes },
+    Take {
+        #[serde(rename = "parcel")]
+        manifest: Manifest,
+        offset: u64,
+        bytes: Bytes,
+    },
     /// Drops the sealed half, because the named group has received it.
     Release(GroupId),
     /// A no-op that is rejected until the members have agreed on this version of the user's state machine.
@@ -31,7 +36,7 @@ pub(crate) enum Step {
 impl Step {
     pub(super) const fn version_needed(&self) -> u32 {
         match self {
-            Self::Take { parcel, .. } => parcel.version,
+            Self::Take { manifest, .. } => manifest.version,
             Self::Require(version) => *version,
             _ => 0,
         }
@@ -40,7 +45,8 @@ impl Step {
 
 /// The identity of one encoding of a sealed half. Replicas may encode the same state differently, and their chunks must not be mixed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Parcel {
+#[serde(rename = "Parcel")]
+pub(crate) struct Manifest {
     span: Span,
     /// The version of the user's state machine that determines the format of the bytes.
     version: u32,
@@ -48,7 +54,7 @@ pub(crate) struct Parcel {
     checksum: u32,
 }
 
-impl Parcel {
+impl Manifest {
     pub(crate) fn of(span: Span, version: u32, bytes: &[u8]) -> Self {
         Self { span, version, len: bytes.len() as u64, checksum: crc32c::crc32c(bytes) }
     }
@@ -69,8 +75,10 @@ pub(crate) enum Progress {
 /// The chunks of a sealed half that the new group has received so far.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Incoming {
-    parcel: Parcel,
-    pieces: Vec<Bytes>,
+    #[serde(rename = "parcel")]
+    manifest: Manifest,
+    #[serde(rename = "pieces")]
+    chunks: Vec<Bytes>,
     len: u64,
 }
 
@@ -80,7 +88,7 @@ impl<S: Partition> Shard<S> {
             Step::Mark | Step::Require(_) => {}
             Step::Open(span) => _ = self.span.get_or_insert(span),
             Step::Seal { at, to } => return Ok(self.seal(&at, to)),
-            Step::Take { parcel, offset, bytes } => return self.take(parcel, offset, bytes),
+            Step::Take { manifest, offset, bytes } => return self.take(manifest, offset, bytes),
             Step::Release(group) => _ = self.outgoing.take_if(|(to, _)| *to == group),
         }
         Ok(Progress::Done)
@@ -112,38 +120,40 @@ impl<S: Partition> Shard<S> {
         Ok(Some((self.version, bytes.into())))
     }
 
-    fn take(&mut self, parcel: Parcel, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
+    fn take(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
         if self.span.is_some() {
             return Ok(Progress::Done);
         }
         let incoming = match &mut self.incoming {
-            Some(incoming) if incoming.parcel == parcel => incoming,
+            Some(incoming) if incoming.manifest == manifest => incoming,
             _ if offset > 0 => return Ok(Progress::Wants(0)),
-            other => other.insert(Incoming { parcel, pieces: Vec::new(), len: 0 }),
+            other => other.insert(Incoming { manifest, chunks: Vec::new(), len: 0 }),
         };
         if offset == incoming.len {
             incoming.len += bytes.len() as u64;
-            incoming.pieces.push(bytes);
+            incoming.chunks.push(bytes);
         }
         let held = incoming.len;
-        let whole = self.incoming.take_if(|incoming| held >= incoming.parcel.len);
+        let whole = self.incoming.take_if(|incoming| held >= incoming.manifest.len);
         whole.map_or(Ok(Progress::Wants(held)), |whole| self.open_with(whole))
     }
 
     /// Restores the state from a complete half. A failed restore stops this replica: it may succeed on another replica, so an error
     /// response would let the replicas diverge.
-    fn open_with(&mut self, Incoming { parcel, pieces, .. }: Incoming) -> Result<Progress, Failure> {
-        let bytes = pieces.concat();
-        drop(pieces);
-        if Parcel::of(parcel.span.clone(), parcel.version, &bytes) != parcel {
-            return Ok(Progress::Refused("the pieces of the half do not fit its checksum".to_owned()));
+    fn open_with(&mut self, Incoming { manifest, chunks, .. }: Incoming) -> Result<Progress, Failure> {
+        let bytes = chunks.concat();
+        drop(chunks);
+        if Manifest::of(manifest.span.clone(), manifest.version, &bytes) != manifest {
+            return Ok(Progress::Refused(
+                "the chunks of the split's upper half do not match its checksum".to_owned(),
+            ));
         }
         let mut state = (self.factory)();
         let unusable =
-            |failure| Failure(format!("the keys {} of a split cannot be restored: {failure}", parcel.span));
-        state.restore_at(parcel.version, &mut bytes.reader()).map_err(unusable)?;
+            |failure| Failure(format!("the keys {} of a split cannot be restored: {failure}", manifest.span));
+        state.restore_at(manifest.version, &mut bytes.reader()).map_err(unusable)?;
         state.version_agreed(self.version);
-        (self.state, self.span) = (state, Some(parcel.span));
+        (self.state, self.span) = (state, Some(manifest.span));
         Ok(Progress::Done)
     }
 }

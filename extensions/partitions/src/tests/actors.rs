@@ -10,9 +10,9 @@ use testkit::Random;
 use testkit::hosts::Process;
 use testkit::linearizability::Call;
 
-use super::nemesis::{Exposed, Fates};
-use super::properties::{Fate, History, KEPT, ONCE, Write};
-use super::table::{Append, Look, Rows, Table};
+use super::nemesis::{FaultState, HostProgram};
+use super::properties::{History, KEPT, ONCE, Write, WriteOutcome};
+use super::table::{Append, Lookup, Rows, Table};
 use crate::{Error, Key, KeyRange, Partitions, Span};
 
 const KEYS: u8 = 16;
@@ -22,8 +22,8 @@ pub(crate) fn all_keys() -> impl Iterator<Item = Key> {
     (0..KEYS).map(|letter| vec![b'a' + letter].into())
 }
 
-fn any_key(chance: &mut Random) -> Key {
-    all_keys().nth(chance.below(KEYS.into()) as usize).unwrap()
+fn any_key(random: &mut Random) -> Key {
+    all_keys().nth(random.below(KEYS.into()) as usize).unwrap()
 }
 
 /// The tests' handle to one incarnation of a host.
@@ -32,7 +32,7 @@ pub(crate) struct Actor {
     pub(crate) partitions: Partitions<Table>,
     pub(crate) process: Process,
     pub(crate) history: Arc<Mutex<History>>,
-    pub(crate) fates: Fates,
+    pub(crate) fault_state: FaultState,
     pub(crate) logs: Arc<dyn Logs>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Actor {
 pub(crate) trait Logs: Send + Sync {
     fn groups(&self) -> Vec<GroupId>;
 
-    fn resting(&self) -> usize;
+    fn quiescent(&self) -> usize;
 
     fn remove(&self, group: GroupId) -> BoxFuture<'_, ()>;
 }
@@ -50,7 +50,7 @@ impl<E> Logs for Host<(), E> {
         self.groups()
     }
 
-    fn resting(&self) -> usize {
+    fn quiescent(&self) -> usize {
         self.status().resting
     }
 
@@ -59,15 +59,15 @@ impl<E> Logs for Host<(), E> {
     }
 }
 
-impl Exposed for Actor {
+impl HostProgram for Actor {
     type State = Table;
 
     fn partitions(&self) -> &Partitions<Table> {
         &self.partitions
     }
 
-    fn groups_resting(&self) -> usize {
-        self.logs.resting()
+    fn quiescent_groups(&self) -> usize {
+        self.logs.quiescent()
     }
 
     fn keys() -> Vec<Vec<u8>> {
@@ -83,21 +83,25 @@ impl Actor {
     pub(crate) async fn write(&self, keys: Vec<Key>) -> Result<(), Error> {
         let value = {
             let writes = &mut self.history().writes;
-            writes.push(Write { keys: keys.clone(), invoked: self.process.stamp(), fate: Fate::Unknown });
+            writes.push(Write {
+                keys: keys.clone(),
+                invoked: self.process.stamp(),
+                outcome: WriteOutcome::Unknown,
+            });
             writes.len() - 1
         };
         let outcome = self.partitions.propose(Append(keys, value as u64)).await;
-        self.history().writes[value].fate = match &outcome {
-            Ok(position) => Fate::Answered { at: self.process.stamp(), position: *position },
-            Err(error) if error.may_have_happened() => Fate::Unknown,
-            Err(_) => Fate::Refused,
+        self.history().writes[value].outcome = match &outcome {
+            Ok(position) => WriteOutcome::Answered { at: self.process.stamp(), position: *position },
+            Err(error) if error.may_have_happened() => WriteOutcome::Unknown,
+            Err(_) => WriteOutcome::Refused,
         };
         outcome.map(drop)
     }
 
     pub(crate) async fn read(&self, key: Key) -> Result<Option<u64>, Error> {
         let invoked = self.process.stamp();
-        let saw = self.partitions.query(Look::Last(key.clone())).await?.get(&key).map(|last| last[0]);
+        let saw = self.partitions.query(Lookup::Last(key.clone())).await?.get(&key).map(|last| last[0]);
         self.history().reads.push((key, Call::read(invoked, self.process.stamp(), saw)));
         Ok(saw)
     }
@@ -105,12 +109,12 @@ impl Actor {
     /// Scans all keys. The scan is recorded as a read of each key, so a skipped key is detected.
     pub(crate) async fn scan(&self) -> Result<Rows, Error> {
         let invoked = self.process.stamp();
-        let look = |span: &Span| Look::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
-        let parts = self.partitions.scan(KeyRange::all(), look).await?;
+        let lookup = |span: &Span| Lookup::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
+        let parts = self.partitions.scan(KeyRange::all(), lookup).await?;
         let count: usize = parts.iter().map(Rows::len).sum();
         let rows: Rows = parts.into_iter().flatten().collect();
         if count != rows.len() {
-            self.history().breach(ONCE, "a scan has a key twice".to_owned());
+            self.history().record_violation(ONCE, "a scan has a key twice".to_owned());
         }
         for key in all_keys() {
             let saw = rows.get(&key).and_then(|values| values.last()).copied();
@@ -137,33 +141,36 @@ impl Actor {
     /// Removes the log of `group` with its votes, as if the disk had lost it.
     pub(crate) async fn lose_log(&self, group: GroupId) {
         self.logs.remove(group).await;
-        self.history().ballots.remove(&(self.process.id(), group));
+        self.history().votes_by_replica.remove(&(self.process.id(), group));
     }
 
     /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.
     pub(crate) fn audit_logs(&self) {
         let (context, map) = (self.partitions.context(), self.partitions.map());
         for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(context.id)) {
-            if context.presence(group).lacks_log.is_some() && self.fates.loser_of(group) != Some(context.id) {
-                self.history().breach(KEPT, format!("host {} has another log of group {group}", context.id));
+            if context.presence(group).lacks_log.is_some()
+                && self.fault_state.host_with_lost_log(group) != Some(context.id)
+            {
+                self.history()
+                    .record_violation(KEPT, format!("host {} has another log of group {group}", context.id));
             }
         }
     }
 
-    async fn goes_on_after(&self, chance: &mut Random, millis_max: u64) -> bool {
-        self.process.sleep(Duration::from_millis(chance.between(1, millis_max))).await;
-        while self.fates.is_lull() {
-            self.process.sleep(Duration::from_millis(chance.between(1, millis_max))).await;
+    async fn sleep_and_continue(&self, random: &mut Random, millis_max: u64) -> bool {
+        self.process.sleep(Duration::from_millis(random.between(1, millis_max))).await;
+        while self.fault_state.are_clients_paused() {
+            self.process.sleep(Duration::from_millis(random.between(1, millis_max))).await;
         }
         !self.history().is_over
     }
 
-    pub(crate) async fn be_client(self) {
-        let mut chance = self.process.random("client");
-        while self.goes_on_after(&mut chance, 400).await {
-            let (key, other) = (any_key(&mut chance), any_key(&mut chance));
+    pub(crate) async fn run_client(self) {
+        let mut random = self.process.random("client");
+        while self.sleep_and_continue(&mut random, 400).await {
+            let (key, other) = (any_key(&mut random), any_key(&mut random));
             // The history records the outcomes.
-            match chance.below(20) {
+            match random.below(20) {
                 0 => _ = self.scan().await,
                 1 => self.audit().await,
                 2 | 3 if key != other => _ = self.write(vec![key, other]).await,
@@ -176,13 +183,13 @@ impl Actor {
     }
 
     /// Makes random splits, moves and host changes. Every host runs an operator, and none waits for completion, so changes overlap.
-    pub(crate) async fn be_operator(self, hosts: u64) {
-        let (mut chance, partitions) = (self.process.random("operator"), &self.partitions);
-        while self.goes_on_after(&mut chance, 8_000).await {
-            let (map, key) = (partitions.map(), any_key(&mut chance));
-            let (host, kind) = (NodeId(chance.between(1, hosts)), chance.below(10));
-            let group = map.group_of(key.as_ref()).filter(|_| !chance.one_in(6)).unwrap_or(GroupId::ZERO);
-            let from = map.placement(group).and_then(|placement| chance.pick(placement.hosts())).copied();
+    pub(crate) async fn run_operator(self, hosts: u64) {
+        let (mut random, partitions) = (self.process.random("operator"), &self.partitions);
+        while self.sleep_and_continue(&mut random, 8_000).await {
+            let (map, key) = (partitions.map(), any_key(&mut random));
+            let (host, kind) = (NodeId(random.between(1, hosts)), random.below(10));
+            let group = map.group_of(key.as_ref()).filter(|_| !random.one_in(6)).unwrap_or(GroupId::ZERO);
+            let from = map.placement(group).and_then(|placement| random.pick(placement.hosts())).copied();
             let change = async {
                 match (kind, from) {
                     (0..3, _) => partitions.split(key.clone()).await,

@@ -6,26 +6,26 @@ use std::path::Path;
 
 use quorate::{MultiPaxos, Raft};
 
-use super::properties::{self, Law};
+use super::properties::{self, Property};
 use super::scripted;
-use super::world::Breaches;
+use super::world::Violations;
 use crate::mutation;
 
 /// A bug, the property that it violates, and the script that exposes it.
-type Bug = (&'static str, Law, fn() -> Breaches);
+type Bug = (&'static str, Property, fn() -> Violations);
 
 #[rustfmt::skip] // a table
 const BUGS: &[Bug] = &[
     ("shard/reads-any-key", properties::LINEARIZABLE, scripted::old_map::<Raft>),
     ("shard/writes-any-key", properties::ONCE, scripted::old_map::<Raft>),
     ("shard/sealed-keys-served", properties::ONE_GROUP, scripted::split_under_load::<Raft>),
-    ("shard/snapshot-without-the-half", properties::ENDS, scripted::blackout_with_a_sealed_half::<Raft>),
+    ("shard/snapshot-without-the-half", properties::ENDS, scripted::power_loss_with_sealed_half::<Raft>),
     ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
     ("exchange/duplicates-carried-out", properties::ONCE, scripted::duplicates::<Raft>),
     ("server/earlier-life-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
-    ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_answer::<Raft>),
-    ("keeper/new-group-begun-anew", properties::VOTES, scripted::blackout_after_the_first_votes::<Raft>),
-    ("keeper/new-group-begun-anew", properties::VOTES, scripted::blackout_after_the_first_votes::<MultiPaxos>),
+    ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_response::<Raft>),
+    ("keeper/new-group-begun-anew", properties::VOTES, scripted::power_loss_after_first_votes::<Raft>),
+    ("keeper/new-group-begun-anew", properties::VOTES, scripted::power_loss_after_first_votes::<MultiPaxos>),
     ("steward/released-too-early", properties::ENDS, scripted::split_under_load::<Raft>),
     ("steward/old-replica-promoted", properties::KEPT, scripted::late_map),
     ("steward/settled-at-once", properties::ENDS, scripted::last_copy::<Raft>),
@@ -36,17 +36,21 @@ const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up"];
 
 #[test]
 #[ignore = "takes long"]
-fn each_seeded_bug_breaks_its_law() {
-    for (bug, law, story) in BUGS {
+fn seeded_bugs_violate_their_properties() {
+    for (bug, property, script) in BUGS {
         mutation::ON.set(Some(bug));
-        let broken = story();
+        let broken = script();
         mutation::ON.set(None);
-        assert!(broken.contains_key(law), "with {bug}, \"{law}\" holds; broken: {:?}", broken.keys());
+        assert!(
+            broken.contains_key(property),
+            "with {bug}, \"{property}\" holds; broken: {:?}",
+            broken.keys()
+        );
     }
 }
 
 #[test]
-fn each_law_has_a_bug_and_each_bug_of_the_code_is_listed() {
+fn bug_list_covers_all_properties_and_mutations() {
     assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
     bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
@@ -54,8 +58,8 @@ fn each_law_has_a_bug_and_each_bug_of_the_code_is_listed() {
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }
 
-fn bugs_in(folder: &Path, names: &mut BTreeSet<String>) {
-    for path in fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()) {
+fn bugs_in(directory: &Path, names: &mut BTreeSet<String>) {
+    for path in fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()) {
         if path.is_dir() {
             bugs_in(&path, names);
         } else {

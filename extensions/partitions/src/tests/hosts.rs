@@ -12,7 +12,7 @@ use quorate::{Raft, Tcp};
 use storage_file::{FileLogConfig, SharedFileLog};
 
 use super::actors::all_keys;
-use super::table::{Append, Look, Rows, Table};
+use super::table::{Append, Lookup, Rows, Table};
 use crate::{Error, Key, KeyRange, Map, Partitions, PartitionsBuilder, PartitionsConfig, Span};
 
 type TestHost = Host<(), Raft>;
@@ -48,28 +48,28 @@ async fn append(partitions: &Partitions<Table>, key: &Key, value: u64) -> bool {
 }
 
 /// Retries an idempotent change, because a slow machine may hold an election at any time.
-async fn insist(change: impl AsyncFn() -> Result<(), Error>) {
+async fn retry(change: impl AsyncFn() -> Result<(), Error>) {
     while let Err(error) = change().await {
         assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::Unavailable { .. }), "{error}");
     }
 }
 
 async fn rows(partitions: &Partitions<Table>, range: KeyRange) -> Vec<Rows> {
-    let look = |span: &Span| Look::Rows(span.range().unwrap_or(&range).clone());
-    partitions.scan(range.clone(), look).await.unwrap()
+    let lookup = |span: &Span| Lookup::Rows(span.range().unwrap_or(&range).clone());
+    partitions.scan(range.clone(), lookup).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_host_reaches_every_fixed_partition() {
+async fn hash_partitions_are_reachable_from_every_host() {
     let hosts = in_memory(3);
     let all: Vec<_> =
         hosts.iter().map(|host| open(host).hosts(1..=3).by_hash(6).copies(1).start().unwrap()).collect();
     for (value, key) in (0..).zip(all_keys()) {
         while !append(&all[value as usize % 3], &key, value).await {}
         for partitions in &all {
-            let look = Look::Last(key.clone());
-            assert_eq!(partitions.query(look.clone()).await.unwrap()[&key], [value]);
-            assert_eq!(partitions.query_stale(look).await.unwrap()[&key], [value], "there is one copy");
+            let lookup = Lookup::Last(key.clone());
+            assert_eq!(partitions.query(lookup.clone()).await.unwrap()[&key], [value]);
+            assert_eq!(partitions.query_stale(lookup).await.unwrap()[&key], [value], "there is one copy");
         }
     }
     all[0].ready().await.unwrap();
@@ -95,14 +95,14 @@ async fn every_host_reaches_every_fixed_partition() {
 }
 
 #[tokio::test]
-async fn partitions_leave_other_groups_alone_and_open_again_on_their_host() {
+async fn reopen_after_shutdown_keeps_data_and_other_groups() {
     let host = in_memory(1).remove(0);
     let own = host.group(7, [1], Table::default()).start().unwrap();
     let partitions = open(&host).hosts([1]).by_range(["g", "p"]).start().unwrap();
     assert!(append(&partitions, &"h".into(), 1).await);
     partitions.ready().await.unwrap();
     partitions.shutdown().await;
-    assert_eq!(partitions.query(Look::Last("h".into())).await, Err(Error::Stopped));
+    assert_eq!(partitions.query(Lookup::Last("h".into())).await, Err(Error::Stopped));
 
     let partitions = open(&host).hosts([1]).by_hash(2).start().unwrap();
     assert_eq!(
@@ -114,7 +114,7 @@ async fn partitions_leave_other_groups_alone_and_open_again_on_their_host() {
 }
 
 #[tokio::test]
-async fn a_start_that_cannot_work_is_refused_with_its_remedy() {
+async fn start_invalid_options_fails_with_remedy() {
     let host = in_memory(1).remove(0);
     let cases = [
         (open(&host).by_hash(4), "one that is added later starts with `join()`"),
@@ -132,12 +132,12 @@ async fn a_start_that_cannot_work_is_refused_with_its_remedy() {
     assert_eq!(host.groups(), [], "nothing was written");
     let config = PartitionsConfig::default().request_deadline(Duration::from_millis(2));
     let waiting = open(&host).join().config(config).start().unwrap();
-    let error = waiting.query(Look::Last("a".into())).await.unwrap_err().to_string();
+    let error = waiting.query(Lookup::Last("a".into())).await.unwrap_err().to_string();
     assert!(error.contains("waits to be added"), "{error}");
 }
 
 /// Starts 5 hosts on ephemeral ports. Hosts 1 to 4 know each other; host 5 joins, and knows the voters of the map.
-async fn on_sockets(folder: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>, String)> {
+async fn on_sockets(directory: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>, String)> {
     let mut listeners = Vec::new();
     for id in 1..=5 {
         listeners.push((id, Tcp::listen("127.0.0.1:0").await.unwrap()));
@@ -149,7 +149,7 @@ async fn on_sockets(folder: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>
         let peers = addresses.iter().filter(|(other, _)| is_known(**other));
         let peers: Vec<(u64, &str)> = peers.map(|(other, address)| (*other, address.as_str())).collect();
         let logs = SharedFileLog::open_with_config(
-            folder.join(id.to_string()),
+            directory.join(id.to_string()),
             FileLogConfig::default().segment_bytes(1 << 20),
         );
         let host = Host::<()>::builder("table", id)
@@ -163,9 +163,9 @@ async fn on_sockets(folder: &Path) -> BTreeMap<u64, (TestHost, Partitions<Table>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
-    let folder = tempfile::tempdir().unwrap();
-    let hosts = on_sockets(folder.path()).await;
+async fn split_and_host_replacement_over_tcp_lose_no_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let hosts = on_sockets(directory.path()).await;
     let (client, operator, is_over) = (hosts[&4].1.clone(), &hosts[&2].1, Arc::new(AtomicBool::new(false)));
     let stop = is_over.clone();
     let writer = tokio::spawn(async move {
@@ -180,19 +180,19 @@ async fn ranges_split_and_a_host_is_replaced_over_tcp_while_a_client_writes() {
         answered
     });
     for at in ["i", "e"] {
-        insist(async || operator.split(at).await).await;
+        retry(async || operator.split(at).await).await;
     }
-    let has_recorded_it = || operator.context().core.status().membership.address(NodeId(1)).is_some();
+    let has_recorded_it = || operator.context().map_replica.status().membership.address(NodeId(1)).is_some();
     while !has_recorded_it() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let taken = operator.add_host(5, &hosts[&1].2).await.unwrap_err().to_string();
     assert!(taken.starts_with("host 1 is at"), "{taken}");
-    insist(async || operator.add_host(5, &hosts[&5].2).await).await;
-    insist(async || operator.drain(1).await).await;
-    insist(async || operator.run(&operator.plan().await?).await).await;
+    retry(async || operator.add_host(5, &hosts[&5].2).await).await;
+    retry(async || operator.drain(1).await).await;
+    retry(async || operator.run(&operator.plan().await?).await).await;
     operator.settled().await.unwrap();
-    insist(async || operator.remove_host(1).await).await;
+    retry(async || operator.remove_host(1).await).await;
     hosts[&1].0.shutdown().await;
     is_over.store(true, Ordering::Relaxed);
     let answered = writer.await.unwrap();

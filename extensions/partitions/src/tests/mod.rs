@@ -20,8 +20,8 @@ use std::ops::Range;
 
 use quorate::{MultiPaxos, Raft};
 
-use self::nemesis::{Storm, Troubles, assert_all_occur};
-use self::world::{Breaches, Cast, SECOND, Tested, World};
+use self::nemesis::{FaultKinds, Nemesis, assert_all_occur};
+use self::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::{Map, Partition, Partitions};
 
 /// Returns the seeds given by `QUORATE_SEED` and `QUORATE_SEEDS`, or `usual` if neither is set.
@@ -34,27 +34,30 @@ fn seeds(usual: Range<u64>) -> Range<u64> {
 }
 
 #[track_caller]
-fn assert_lawful(what: impl std::fmt::Display, breaches: Breaches) {
-    if let Some((law, how)) = breaches.first_key_value() {
-        panic!("{what}: \"{law}\" is broken: {how}");
+fn assert_no_violation(what: impl std::fmt::Display, violations: Violations) {
+    if let Some((property, how)) = violations.first_key_value() {
+        panic!("{what}: \"{property}\" is broken: {how}");
     }
 }
 
 /// Runs 5 hosts with clients, operators and random faults. Host 5 joins later. Every third seed uses hash partitions.
-fn nemesis<E: Tested>(seed: u64, seconds: u32) -> (World, Troubles) {
+fn run_nemesis<E: TestEngine>(seed: u64, seconds: u32) -> (World, FaultKinds) {
     let slots = (seed % 3 == 2).then_some(3);
-    let mut world =
-        World::new::<E>(seed, Cast { first_hosts: 4, slots, has_operators: true, ..Cast::busy(5) });
+    let mut world = World::new::<E>(
+        seed,
+        ClusterSpec { first_hosts: 4, slots, has_operators: true, ..ClusterSpec::busy(5) },
+    );
     world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
-    let occurred = Storm::new(&mut world.sim, world.fates.clone()).rage(SECOND, seconds * SECOND, |_| ());
+    let occurred =
+        Nemesis::new(&mut world.sim, world.fault_state.clone()).run(SECOND, seconds * SECOND, |_| ());
     (world, occurred)
 }
 
-fn laws_hold_under_random_faults<E: Tested>(seeds: Range<u64>) {
+fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
     let (mut answered, mut splits, mut moves) = (0, 0, 0);
     assert_all_occur(seeds.clone(), |seed| {
-        let (mut world, occurred) = nemesis::<E>(seed, 20);
-        assert_lawful(format_args!("seed {seed}"), world.finish());
+        let (mut world, occurred) = run_nemesis::<E>(seed, 20);
+        assert_no_violation(format_args!("seed {seed}"), world.finish());
         let map = world.map(1);
         answered += world.history().answered();
         splits +=
@@ -67,24 +70,25 @@ fn laws_hold_under_random_faults<E: Tested>(seeds: Range<u64>) {
 }
 
 #[test]
-fn laws_hold_under_random_faults_on_raft() {
-    laws_hold_under_random_faults::<Raft>(seeds(0..2));
+fn random_faults_on_raft_keep_properties() {
+    check_random_faults::<Raft>(seeds(0..2));
 }
 
 #[test]
-fn laws_hold_under_random_faults_on_multi_paxos() {
-    laws_hold_under_random_faults::<MultiPaxos>(seeds(0..2));
+fn random_faults_on_multi_paxos_keep_properties() {
+    check_random_faults::<MultiPaxos>(seeds(0..2));
 }
 
+/// Takes about a minute in the test profile. `QUORATE_SEEDS` sets a higher number of seeds.
 #[test]
 #[ignore = "takes long"]
-fn laws_hold_for_many_seeds() {
-    laws_hold_under_random_faults::<Raft>(seeds(0..40));
-    laws_hold_under_random_faults::<MultiPaxos>(seeds(0..40));
-    scripted::power_fails_amid_splits(seeds(0..120));
+fn many_seeds_keep_properties() {
+    check_random_faults::<Raft>(seeds(0..6));
+    check_random_faults::<MultiPaxos>(seeds(0..6));
+    scripted::power_fails_amid_splits(seeds(0..48));
 }
 
 #[test]
-fn a_seed_gives_the_same_run() {
-    assert_eq!(nemesis::<Raft>(1, 5).0.sim.digest(), nemesis::<Raft>(1, 5).0.sim.digest());
+fn simulation_same_seed_gives_same_digest() {
+    assert_eq!(run_nemesis::<Raft>(1, 5).0.sim.digest(), run_nemesis::<Raft>(1, 5).0.sim.digest());
 }

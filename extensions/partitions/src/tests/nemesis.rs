@@ -18,7 +18,7 @@ use super::{Map, Partition, Partitions};
 const SECOND: Duration = Duration::from_secs(1);
 /// A duration longer than every election timeout.
 const LONG: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of attempts at one fault kind in a run.
 const ATTEMPTS_MAX: usize = 3;
 /// Maximum number of extra seeds that are run while a fault kind has not occurred. Any change to the code shifts the faults.
@@ -26,7 +26,7 @@ const SPARE_SEEDS: u64 = 12;
 
 /// A kind of fault. It counts as having occurred only if it had the effect described here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum FaultKind {
     /// A fault of a healthy machine. Network faults count only while groups are quiescent.
     Machine(Fault),
     /// A process is paused for longer than an election timeout.
@@ -36,40 +36,52 @@ pub(crate) enum Trouble {
     /// The power fails while a log is removed.
     AmidRemoval,
     /// Half of the hosts run without host heartbeats, and so without quiescence.
-    NoPulses,
+    NoHostHeartbeats,
     /// A host restarts with fewer groups, and starts the others later.
     LateStart,
     /// A host restarts without the log of a group in which it votes.
     LostLog,
     /// A replica receives no frames.
-    Deaf,
+    NoFrames,
     /// A replica's log stalls, and so does its state machine.
     Stall,
     /// A replica is moved away and back, and frames for its earlier incarnation arrive.
-    Return,
+    MoveAndBack,
     /// A range is split while one of its members receives no frames.
-    Lag,
+    LaggingSplit,
     /// A router's map lists the wrong hosts for a partition.
     OldMap,
 }
 
-pub(crate) type Troubles = BTreeSet<Trouble>;
+pub(crate) type FaultKinds = BTreeSet<FaultKind>;
 
-fn all() -> Vec<Trouble> {
-    use Trouble::{
-        AmidBatch, AmidRemoval, Deaf, Lag, LateStart, LongPause, LostLog, NoPulses, OldMap, Return, Stall,
+fn all() -> Vec<FaultKind> {
+    use FaultKind::{
+        AmidBatch, AmidRemoval, LaggingSplit, LateStart, LongPause, LostLog, MoveAndBack, NoFrames,
+        NoHostHeartbeats, OldMap, Stall,
     };
-    let others =
-        [LongPause, AmidBatch, AmidRemoval, NoPulses, LateStart, LostLog, Deaf, Stall, Return, Lag, OldMap];
-    Fault::ALL.map(Trouble::Machine).into_iter().chain(others).collect()
+    let others = [
+        LongPause,
+        AmidBatch,
+        AmidRemoval,
+        NoHostHeartbeats,
+        LateStart,
+        LostLog,
+        NoFrames,
+        Stall,
+        MoveAndBack,
+        LaggingSplit,
+        OldMap,
+    ];
+    Fault::ALL.map(FaultKind::Machine).into_iter().chain(others).collect()
 }
 
 /// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone, for debugging.
-pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> Troubles) {
-    let mut missing: Troubles = all().into_iter().collect();
+pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> FaultKinds) {
+    let mut missing: FaultKinds = all().into_iter().collect();
     for seed in seeds.start..seeds.end + SPARE_SEEDS {
         missing = &missing - &run(seed);
-        println!("seed {seed} keeps all laws; yet to occur: {missing:?}");
+        println!("seed {seed} keeps all properties; yet to occur: {missing:?}");
         if seeds.end - seeds.start == 1 || (seed + 1 >= seeds.end && missing.is_empty()) {
             return;
         }
@@ -79,32 +91,32 @@ pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> Tr
 
 /// Fault state that the nemesis shares with the hosts' programs. Clones share the state.
 #[derive(Clone, Default)]
-pub(crate) struct Fates {
-    pub(crate) hindrances: Hindrances,
+pub(crate) struct FaultState {
+    pub(crate) replica_faults: Hindrances,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
 struct State {
-    restless: Vec<NodeId>,
+    without_heartbeats: Vec<NodeId>,
     /// The replica of each group that loses its log. A group of 3 tolerates only one such loss.
-    losers: BTreeMap<GroupId, NodeId>,
+    lost_logs: BTreeMap<GroupId, NodeId>,
     losses_due: BTreeMap<NodeId, GroupId>,
     has_lost_a_log: bool,
-    is_lull: bool,
+    are_clients_paused: bool,
 }
 
-impl Fates {
+impl FaultState {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
     pub(crate) fn config_of(&self, host: NodeId) -> HostConfig {
-        HostConfig::default().rests(!self.state().restless.contains(&host))
+        HostConfig::default().rests(!self.state().without_heartbeats.contains(&host))
     }
 
     /// Removes the log that the host is scheduled to lose. Call it before the partitions start.
-    pub(crate) async fn befall<E>(&self, host: &Host<(), E>) -> Result<(), consensus_api::Error> {
+    pub(crate) async fn apply_log_loss<E>(&self, host: &Host<(), E>) -> Result<(), consensus_api::Error> {
         let due = self.state().losses_due.remove(&host.id());
         if let Some(group) = due.filter(|group| host.groups().contains(group)) {
             host.remove(group).await?;
@@ -114,23 +126,23 @@ impl Fates {
     }
 
     /// Returns true if clients and operators should pause, so that groups can quiesce.
-    pub(crate) fn is_lull(&self) -> bool {
-        self.state().is_lull
+    pub(crate) fn are_clients_paused(&self) -> bool {
+        self.state().are_clients_paused
     }
 
     /// Returns the host that was made to lose its log of `group`.
-    pub(crate) fn loser_of(&self, group: GroupId) -> Option<NodeId> {
-        self.state().losers.get(&group).copied()
+    pub(crate) fn host_with_lost_log(&self, group: GroupId) -> Option<NodeId> {
+        self.state().lost_logs.get(&group).copied()
     }
 }
 
 /// The interface through which the nemesis accesses a host's program.
-pub(crate) trait Exposed: Clone + Send + 'static {
+pub(crate) trait HostProgram: Clone + Send + 'static {
     type State: Partition;
 
     fn partitions(&self) -> &Partitions<Self::State>;
 
-    fn groups_resting(&self) -> usize;
+    fn quiescent_groups(&self) -> usize;
 
     /// Returns the keys that clients use.
     fn keys() -> Vec<Vec<u8>>;
@@ -145,49 +157,51 @@ struct Target {
     key: Vec<u8>,
     /// Another healthy member.
     peer: NodeId,
-    stranger: NodeId,
+    /// A host that is not a member.
+    non_member: NodeId,
 }
 
-pub(crate) struct Storm<'a, A> {
+/// The injector of random faults for one run.
+pub(crate) struct Nemesis<'a, A> {
     sim: &'a mut Simulation<A>,
-    fates: Fates,
-    chance: Random,
+    fault_state: FaultState,
+    random: Random,
     /// The fault kinds that are assigned to this seed, each with its number of attempts.
-    hand: Vec<(Trouble, usize)>,
-    occurred: Troubles,
+    assigned: Vec<(FaultKind, usize)>,
+    occurred: FaultKinds,
     /// Splits and moves in progress. Each task returns whether its fault kind has occurred.
-    changes: Vec<(Trouble, Task<bool>)>,
+    changes: Vec<(FaultKind, Task<bool>)>,
     /// The time at which the hosts without host heartbeats are restarted with them.
     upgrade_at: Duration,
 }
 
-impl<'a, A: Exposed> Storm<'a, A> {
-    pub(crate) fn new(sim: &'a mut Simulation<A>, fates: Fates) -> Self {
-        let (seed, mut deck) = (sim.seed(), all());
+impl<'a, A: HostProgram> Nemesis<'a, A> {
+    pub(crate) fn new(sim: &'a mut Simulation<A>, fault_state: FaultState) -> Self {
+        let (seed, mut kinds) = (sim.seed(), all());
         let mut shuffle = Random::new(seed / 2).stream("deck", 0);
-        deck.sort_by_cached_key(|_| shuffle.next());
-        let hand = deck.into_iter().skip(seed as usize % 2).step_by(2).map(|trouble| (trouble, 0)).collect();
-        fates.hindrances.echo_within(2 * SECOND);
-        let (chance, occurred) = (Random::new(seed).stream("storm", 0), Troubles::new());
-        Self { sim, fates, chance, hand, occurred, changes: Vec::new(), upgrade_at: Duration::MAX }
+        kinds.sort_by_cached_key(|_| shuffle.next());
+        let assigned = kinds.into_iter().skip(seed as usize % 2).step_by(2).map(|kind| (kind, 0)).collect();
+        fault_state.replica_faults.echo_within(2 * SECOND);
+        let (random, occurred) = (Random::new(seed).stream("storm", 0), FaultKinds::new());
+        Self { sim, fault_state, random, assigned, occurred, changes: Vec::new(), upgrade_at: Duration::MAX }
     }
 
     /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds that have not occurred. Calls `meanwhile`
     /// after each fault.
-    pub(crate) fn rage(
+    pub(crate) fn run(
         mut self,
         gap: Duration,
         duration: Duration,
         mut meanwhile: impl FnMut(&mut Simulation<A>),
-    ) -> Troubles {
+    ) -> FaultKinds {
         let (end, latest) = (self.sim.now() + duration, self.sim.now() + duration * 3 / 2);
         loop {
             let wait = self.up_to(2 * gap);
             self.wait(wait, |_| false);
-            if self.sim.now() >= if self.hand.is_empty() { end } else { latest } {
+            if self.sim.now() >= if self.assigned.is_empty() { end } else { latest } {
                 return self.occurred;
             }
-            self.strike_next();
+            self.inject_next();
             meanwhile(self.sim);
         }
     }
@@ -196,90 +210,94 @@ impl<'a, A: Exposed> Storm<'a, A> {
     fn wait(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) {
         let end = self.sim.now() + limit;
         while self.sim.now() < end && !holds(self) {
-            self.sim.run_for(LOOK_EVERY.min(end.saturating_sub(self.sim.now())));
-            self.look();
+            self.sim.run_for(POLL_INTERVAL.min(end.saturating_sub(self.sim.now())));
+            self.record_occurred();
         }
     }
 
     fn up_to(&mut self, most: Duration) -> Duration {
-        Duration::from_micros(self.chance.below(most.as_micros() as u64))
+        Duration::from_micros(self.random.below(most.as_micros() as u64))
     }
 
-    fn strike_next(&mut self) {
-        self.hand.retain(|(trouble, attempts)| !self.occurred.contains(trouble) && *attempts < ATTEMPTS_MAX);
-        self.hand.sort_by_key(|(_, attempts)| *attempts);
-        if let Some(place) = (0..self.hand.len()).find(|place| self.strike(self.hand[*place].0).is_some()) {
-            self.hand[place].1 += 1;
+    fn inject_next(&mut self) {
+        self.assigned.retain(|(kind, attempts)| !self.occurred.contains(kind) && *attempts < ATTEMPTS_MAX);
+        self.assigned.sort_by_key(|(_, attempts)| *attempts);
+        if let Some(place) =
+            (0..self.assigned.len()).find(|place| self.inject(self.assigned[*place].0).is_some())
+        {
+            self.assigned[place].1 += 1;
         } else {
-            let any = *self.chance.pick(&all()).unwrap();
-            self.strike(any);
+            let any = *self.random.pick(&all()).unwrap();
+            self.inject(any);
         }
     }
 
     /// Injects a fault. Returns `None` if there is currently no target for it.
-    fn strike(&mut self, trouble: Trouble) -> Option<()> {
-        let host = *self.chance.pick(&well(self.sim))?;
-        match trouble {
-            Trouble::Machine(Fault::Storm) => self.storm_at_rest(),
-            Trouble::Machine(fault) => {
+    fn inject(&mut self, kind: FaultKind) -> Option<()> {
+        let host = *self.random.pick(&healthy(self.sim))?;
+        match kind {
+            FaultKind::Machine(Fault::Storm) => self.network_faults_while_quiescent(),
+            FaultKind::Machine(fault) => {
                 self.sim.inject_at(host, fault);
-                self.occurred.insert(trouble);
+                self.occurred.insert(kind);
             }
-            Trouble::LongPause => {
+            FaultKind::LongPause => {
                 self.sim.inject_for(host, Fault::Pause, LONG);
-                self.occurred.insert(trouble);
+                self.occurred.insert(kind);
             }
-            Trouble::AmidBatch => self.crash_when(|hindrances, host| hindrances.groups_writing(host) > 1),
-            Trouble::NoPulses => {
+            FaultKind::AmidBatch => {
+                self.crash_when(|replica_faults, host| replica_faults.groups_writing(host) > 1);
+            }
+            FaultKind::NoHostHeartbeats => {
                 let mut hosts = self.sim.nodes();
-                hosts.sort_by_cached_key(|_| self.chance.next());
+                hosts.sort_by_cached_key(|_| self.random.next());
                 hosts.truncate(hosts.len().div_ceil(2));
-                self.set_restless(hosts);
+                self.set_without_heartbeats(hosts);
                 self.upgrade_at = self.sim.now() + 2 * LONG;
             }
             _ => {
                 let target = self.target()?;
-                self.strike_replica(trouble, target)?;
+                self.inject_into_replica(kind, target)?;
             }
         }
-        self.sim.tell(format_args!("that was {trouble:?}"));
+        self.sim.tell(format_args!("that was {kind:?}"));
         Some(())
     }
 
-    fn strike_replica(&mut self, trouble: Trouble, target: Target) -> Option<()> {
-        let Target { host, group, peer, stranger, .. } = target;
+    fn inject_into_replica(&mut self, kind: FaultKind, target: Target) -> Option<()> {
+        let Target { host, group, peer, non_member, .. } = target;
         let duration = SECOND / 2 + self.up_to(LONG);
-        match trouble {
-            Trouble::Deaf => self.hinder(host, group, Hindrance::Deaf, duration),
-            Trouble::Stall => self.hinder(host, group, Hindrance::Stalled, duration),
-            Trouble::LateStart => {
+        match kind {
+            FaultKind::NoFrames => self.set_replica_fault(host, group, Hindrance::Deaf, duration),
+            FaultKind::Stall => self.set_replica_fault(host, group, Hindrance::Stalled, duration),
+            FaultKind::LateStart => {
                 for other in newest_map(self.sim).partitions().iter().map(|partition| partition.group) {
-                    if other == group || self.chance.one_in(2) {
-                        self.hinder(host, other, Hindrance::Absent, duration + SECOND);
+                    if other == group || self.random.one_in(2) {
+                        self.set_replica_fault(host, other, Hindrance::Absent, duration + SECOND);
                     }
                 }
                 self.restart(host);
             }
-            Trouble::LostLog => {
-                self.fates.loser_of(group).is_none().then_some(())?;
+            FaultKind::LostLog => {
+                self.fault_state.host_with_lost_log(group).is_none().then_some(())?;
                 self.sim.tell(format_args!("node {host} is to lose its log of group {group}"));
-                self.fates.state().losers.insert(group, host);
-                self.fates.state().losses_due.insert(host, group);
+                self.fault_state.state().lost_logs.insert(group, host);
+                self.fault_state.state().losses_due.insert(host, group);
                 self.restart(host);
             }
-            Trouble::Lag => self.split_without(target)?,
-            Trouble::Return => {
-                let hindrances = self.fates.hindrances.clone();
+            FaultKind::LaggingSplit => self.split_without(target)?,
+            FaultKind::MoveAndBack => {
+                let replica_faults = self.fault_state.replica_faults.clone();
                 let change = self.sim.spawn(peer, async move |app, _| {
-                    let (partitions, before) = (app.partitions().clone(), hindrances.tally().echoes);
-                    partitions.move_replica(group, host, stranger).await.is_ok()
-                        && partitions.move_replica(group, stranger, host).await.is_ok()
-                        && hindrances.tally().echoes > before
+                    let (partitions, before) = (app.partitions().clone(), replica_faults.tally().echoes);
+                    partitions.move_replica(group, host, non_member).await.is_ok()
+                        && partitions.move_replica(group, non_member, host).await.is_ok()
+                        && replica_faults.tally().echoes > before
                 });
-                self.changes.push((trouble, change));
+                self.changes.push((kind, change));
             }
-            Trouble::OldMap => {
-                self.hinder(host, GroupId::ZERO, Hindrance::Deaf, LONG);
+            FaultKind::OldMap => {
+                self.set_replica_fault(host, GroupId::ZERO, Hindrance::Deaf, LONG);
                 self.begin_move(&target);
             }
             _ => {
@@ -291,22 +309,23 @@ impl<'a, A: Exposed> Storm<'a, A> {
     }
 
     fn target(&mut self) -> Option<Target> {
-        let (map, well) = (newest_map(self.sim), well(self.sim));
+        let (map, healthy) = (newest_map(self.sim), healthy(self.sim));
         let targets = A::keys().into_iter().filter(|_| map.is_ready()).filter_map(|key| {
             let partition = map.partition_of(&key).filter(|partition| partition.split.is_none())?;
             let members = map.placement(partition.group).filter(|it| it.is_settled())?.hosts();
-            let host = *self.chance.pick(members).filter(|host| well.contains(host))?;
-            let peer = *members.iter().find(|peer| **peer != host && well.contains(peer))?;
-            let stranger = map.hosts().find(|other| !members.contains(other) && !map.is_draining(*other))?;
-            Some(Target { host, group: partition.group, key, peer, stranger })
+            let host = *self.random.pick(members).filter(|host| healthy.contains(host))?;
+            let peer = *members.iter().find(|peer| **peer != host && healthy.contains(peer))?;
+            let non_member =
+                map.hosts().find(|other| !members.contains(other) && !map.is_draining(*other))?;
+            Some(Target { host, group: partition.group, key, peer, non_member })
         });
         let targets: Vec<Target> = targets.collect();
-        self.chance.pick(&targets).cloned()
+        self.random.pick(&targets).cloned()
     }
 
-    fn hinder(&self, host: NodeId, group: GroupId, hindrance: Hindrance, duration: Duration) {
-        self.sim.tell(format_args!("group {group} on node {host} is {hindrance:?} for {duration:?}"));
-        self.fates.hindrances.set(host, group, hindrance, self.sim.now() + duration);
+    fn set_replica_fault(&self, host: NodeId, group: GroupId, fault: Hindrance, duration: Duration) {
+        self.sim.tell(format_args!("group {group} on node {host} is {fault:?} for {duration:?}"));
+        self.fault_state.replica_faults.set(host, group, fault, self.sim.now() + duration);
     }
 
     fn restart(&mut self, host: NodeId) {
@@ -315,46 +334,47 @@ impl<'a, A: Exposed> Storm<'a, A> {
     }
 
     /// Disables host heartbeats on exactly `hosts`, and restarts the hosts whose setting changes.
-    fn set_restless(&mut self, hosts: Vec<NodeId>) {
-        self.sim.tell(format_args!("the nodes {hosts:?} are to know no pulses"));
-        let before = std::mem::replace(&mut self.fates.state().restless, hosts.clone());
+    fn set_without_heartbeats(&mut self, hosts: Vec<NodeId>) {
+        self.sim.tell(format_args!("the nodes {hosts:?} run without host heartbeats"));
+        let before = std::mem::replace(&mut self.fault_state.state().without_heartbeats, hosts.clone());
         let changed = self.sim.nodes().into_iter().filter(|it| before.contains(it) != hosts.contains(it));
         changed.for_each(|host| self.restart(host));
     }
 
-    fn begin_move(&mut self, &Target { host, group, peer, stranger, .. }: &Target) {
+    fn begin_move(&mut self, &Target { host, group, peer, non_member, .. }: &Target) {
         self.sim.spawn(peer, async move |app, _| {
             let partitions = app.partitions().clone();
-            partitions.move_replica(group, host, stranger).await
+            partitions.move_replica(group, host, non_member).await
         });
     }
 
     /// Pauses the clients until a group quiesces, and then injects network faults.
-    fn storm_at_rest(&mut self) {
-        let rests = |nemesis: &Self| {
-            well(nemesis.sim)
+    fn network_faults_while_quiescent(&mut self) {
+        let is_quiescent = |nemesis: &Self| {
+            healthy(nemesis.sim)
                 .into_iter()
                 .filter_map(|host| nemesis.sim.app(host))
-                .any(|app| app.groups_resting() > 0)
+                .any(|app| app.quiescent_groups() > 0)
         };
-        self.fates.state().is_lull = true;
-        self.wait(LONG, rests);
-        self.fates.state().is_lull = false;
-        self.occurred.extend(rests(self).then_some(Trouble::Machine(Fault::Storm)));
+        self.fault_state.state().are_clients_paused = true;
+        self.wait(LONG, is_quiescent);
+        self.fault_state.state().are_clients_paused = false;
+        self.occurred.extend(is_quiescent(self).then_some(FaultKind::Machine(Fault::Storm)));
         self.sim.inject(Fault::Storm);
     }
 
+    /// Splits the target's range while one follower receives no frames.
     fn split_without(&mut self, Target { host, group, key, peer, .. }: Target) -> Option<()> {
         newest_map(self.sim).partition_of(&key)?.span.range().filter(|range| range.start.as_ref() != key)?;
         let leads = self.sim.app(host)?.partitions().led().iter().any(|span| span.contains(&key));
         let (host, peer) = if leads { (peer, host) } else { (host, peer) };
         let until = self.sim.now() + 2 * LONG;
-        self.hinder(host, group, Hindrance::Deaf, 2 * LONG);
+        self.set_replica_fault(host, group, Hindrance::Deaf, 2 * LONG);
         let change = self.sim.spawn(peer, async move |app, process| {
             let partitions = app.partitions().clone();
             partitions.split(key).await.is_ok() && process.now() < until
         });
-        self.changes.push((Trouble::Lag, change));
+        self.changes.push((FaultKind::LaggingSplit, change));
         // With one member receiving no frames, almost any other fault would block the split until that member recovers.
         self.wait(LONG, |nemesis| nemesis.changes.last().is_some_and(|(_, change)| change.is_over()));
         Some(())
@@ -362,56 +382,61 @@ impl<'a, A: Exposed> Storm<'a, A> {
 
     /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of its next 2 disk operations.
     fn crash_when(&mut self, holds: fn(&Hindrances, NodeId) -> bool) {
-        let (hindrances, hosts) = (&self.fates.hindrances, well(self.sim));
-        let due = || hosts.iter().copied().find(|host| holds(hindrances, *host));
+        let (replica_faults, hosts) = (&self.fault_state.replica_faults, healthy(self.sim));
+        let due = || hosts.iter().copied().find(|host| holds(replica_faults, *host));
         self.sim.run_until(SECOND, |_| due().is_some());
         if let Some(host) = due() {
-            let (operations, down_for) = (self.chance.below(2), self.up_to(SECOND));
+            let (operations, down_for) = (self.random.below(2), self.up_to(SECOND));
             self.sim.crash_amid_writes_for(host, operations, down_for);
         }
     }
 
     /// Records the fault kinds that have occurred.
-    fn look(&mut self) {
-        let (tally, newest) = (self.fates.hindrances.tally(), newest_map(self.sim));
+    fn record_occurred(&mut self) {
+        let (tally, newest) = (self.fault_state.replica_faults.tally(), newest_map(self.sim));
         let map_of = |host: &NodeId| Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready());
-        let misleads = |map: Arc<Map>| {
+        let is_stale = |map: Arc<Map>| {
             let hosts = |map: &Map, group| map.placement(group).map(|it| it.hosts().to_vec());
             map.partitions().iter().any(|it| hosts(&map, it.group) != hosts(&newest, it.group))
         };
-        let state = self.fates.state();
+        let state = self.fault_state.state();
         let seen = [
-            (Trouble::AmidBatch, tally.ends_amid_batches > 0),
-            (Trouble::AmidRemoval, tally.ends_amid_removals > 0),
-            (Trouble::LateStart, tally.refused_starts > 0),
-            (Trouble::Deaf, tally.untaken_frames > 0),
-            (Trouble::Stall, tally.stalled_writes > 0),
-            (Trouble::LostLog, state.has_lost_a_log),
+            (FaultKind::AmidBatch, tally.ends_amid_batches > 0),
+            (FaultKind::AmidRemoval, tally.ends_amid_removals > 0),
+            (FaultKind::LateStart, tally.refused_starts > 0),
+            (FaultKind::NoFrames, tally.untaken_frames > 0),
+            (FaultKind::Stall, tally.stalled_writes > 0),
+            (FaultKind::LostLog, state.has_lost_a_log),
             (
-                Trouble::NoPulses,
-                2 * state.restless.iter().filter_map(map_of).count() >= self.sim.nodes().len(),
+                FaultKind::NoHostHeartbeats,
+                2 * state.without_heartbeats.iter().filter_map(map_of).count() >= self.sim.nodes().len(),
             ),
-            (Trouble::OldMap, well(self.sim).iter().filter_map(map_of).any(misleads)),
+            (FaultKind::OldMap, healthy(self.sim).iter().filter_map(map_of).any(is_stale)),
         ];
-        for (host, app) in state.restless.iter().filter_map(|host| Some((host, self.sim.app(*host)?))) {
-            assert_eq!(app.groups_resting(), 0, "groups rest on host {host}, which is to know no pulses");
+        for (host, app) in
+            state.without_heartbeats.iter().filter_map(|host| Some((host, self.sim.app(*host)?)))
+        {
+            assert_eq!(
+                app.quiescent_groups(),
+                0,
+                "groups are quiescent on host {host}, which runs without host heartbeats"
+            );
         }
         drop(state);
-        let done = self.changes.iter().map(|(trouble, change)| (*trouble, change.take() == Some(true)));
-        self.occurred
-            .extend(seen.into_iter().chain(done).filter_map(|(trouble, has)| has.then_some(trouble)));
+        let done = self.changes.iter().map(|(kind, change)| (*kind, change.take() == Some(true)));
+        self.occurred.extend(seen.into_iter().chain(done).filter_map(|(kind, has)| has.then_some(kind)));
         if self.upgrade_at <= self.sim.now() {
             self.upgrade_at = Duration::MAX;
-            self.set_restless(Vec::new());
+            self.set_without_heartbeats(Vec::new());
         }
     }
 }
 
-fn well<A: Exposed>(sim: &Simulation<A>) -> Vec<NodeId> {
+fn healthy<A: HostProgram>(sim: &Simulation<A>) -> Vec<NodeId> {
     sim.nodes().into_iter().filter(|host| sim.health(*host) == Health::Well).collect()
 }
 
-fn newest_map<A: Exposed>(sim: &Simulation<A>) -> Arc<Map> {
+fn newest_map<A: HostProgram>(sim: &Simulation<A>) -> Arc<Map> {
     let maps = sim.nodes().into_iter().filter_map(|host| Some(sim.app(host)?.partitions().map()));
     maps.max_by_key(|map| map.epoch()).unwrap_or_default()
 }

@@ -7,23 +7,25 @@ use consensus_api::GroupId;
 use testkit::linearizability::{self, Call};
 
 use super::table::Rows;
-use super::votes::Ballots;
+use super::votes::VotesByReplica;
 use crate::{Key, Map, Span};
 
-pub(crate) type Law = &'static str;
+pub(crate) type Property = &'static str;
 
-pub(crate) const LINEARIZABLE: Law = "each key is linearizable";
-pub(crate) const ONCE: Law =
+pub(crate) const LINEARIZABLE: Property = "each key is linearizable";
+pub(crate) const ONCE: Property =
     "a command counts once if it was answered, never if it was refused, else once at most";
-pub(crate) const ONE_PARTITION: Law = "each key has one partition at an epoch, the same on all hosts";
-pub(crate) const ONE_GROUP: Law = "no key is served by two groups";
-pub(crate) const KEPT: Law = "no host removes a log that its group counts on";
-pub(crate) const VOTES: Law = "a replica starts with the last vote that it has made durable, or a later one";
-pub(crate) const ENDS: Law = "in the calm every change ends, and replicas are where the map says";
-pub(crate) const ALL: [Law; 7] = [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, KEPT, VOTES, ENDS];
+pub(crate) const ONE_PARTITION: Property = "each key has one partition at an epoch, the same on all hosts";
+pub(crate) const ONE_GROUP: Property = "no key is served by two groups";
+pub(crate) const KEPT: Property = "no host removes a log that its group counts on";
+pub(crate) const VOTES: Property =
+    "a replica starts with the last vote that it has made durable, or a later one";
+pub(crate) const ENDS: Property =
+    "after the faults every change completes, and replicas are where the map says";
+pub(crate) const ALL: [Property; 7] = [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, KEPT, VOTES, ENDS];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum WriteOutcome {
     Unknown,
     Refused,
     Answered { at: u64, position: usize },
@@ -34,30 +36,31 @@ pub(crate) enum Fate {
 pub(crate) struct Write {
     pub(crate) keys: Vec<Key>,
     pub(crate) invoked: u64,
-    pub(crate) fate: Fate,
+    pub(crate) outcome: WriteOutcome,
 }
 
+/// The operations and maps that a run has recorded, and the violations found in them.
 #[derive(Default)]
 pub(crate) struct History {
     pub(crate) writes: Vec<Write>,
     pub(crate) reads: Vec<(Key, Call)>,
     maps: BTreeMap<u64, Arc<Map>>,
-    pub(crate) ballots: Ballots,
+    pub(crate) votes_by_replica: VotesByReplica,
     /// The group of each replica that was restarted after it had voted.
     pub(crate) voters_restarted: Vec<GroupId>,
     /// The first violation of each property.
-    pub(crate) broken: BTreeMap<Law, String>,
+    pub(crate) broken: BTreeMap<Property, String>,
     /// True once clients and operators should stop.
     pub(crate) is_over: bool,
 }
 
 impl History {
-    pub(crate) fn breach(&mut self, law: Law, how: String) {
-        self.broken.entry(law).or_insert(how);
+    pub(crate) fn record_violation(&mut self, property: Property, how: String) {
+        self.broken.entry(property).or_insert(how);
     }
 
     pub(crate) fn answered(&self) -> usize {
-        self.writes.iter().filter(|write| matches!(write.fate, Fate::Answered { .. })).count()
+        self.writes.iter().filter(|write| matches!(write.outcome, WriteOutcome::Answered { .. })).count()
     }
 
     /// Returns the number of groups that were seen with a leaving replica.
@@ -69,8 +72,10 @@ impl History {
 
     pub(crate) fn saw_map(&mut self, map: Arc<Map>) {
         match self.maps.insert(map.epoch(), map.clone()) {
-            Some(other) if other != map => self.breach(ONE_PARTITION, format!("{other}\nand\n{map}")),
-            None if !tiles(&map) => self.breach(ONE_PARTITION, map.to_string()),
+            Some(other) if other != map => {
+                self.record_violation(ONE_PARTITION, format!("{other}\nand\n{map}"))
+            }
+            None if !covers_all_keys(&map) => self.record_violation(ONE_PARTITION, map.to_string()),
             _ => {}
         }
     }
@@ -84,18 +89,21 @@ impl History {
                 _ => span == other,
             };
             if let Some((other, its)) = spans[..at].iter().find(|(_, other)| overlaps(other)) {
-                self.breach(ONE_GROUP, format!("group {one} serves {span}, and group {other} {its}"));
+                self.record_violation(
+                    ONE_GROUP,
+                    format!("group {one} serves {span}, and group {other} {its}"),
+                );
             }
         }
     }
 
     pub(crate) fn check_linearizable(&mut self) {
         let mut calls = BTreeMap::<Key, Vec<Call>>::new();
-        for (value, Write { keys, invoked, fate }) in (0..).zip(&self.writes) {
-            let answered = match fate {
-                Fate::Refused => continue,
-                Fate::Unknown => None,
-                Fate::Answered { at, .. } => Some(*at),
+        for (value, Write { keys, invoked, outcome }) in (0..).zip(&self.writes) {
+            let answered = match outcome {
+                WriteOutcome::Refused => continue,
+                WriteOutcome::Unknown => None,
+                WriteOutcome::Answered { at, .. } => Some(*at),
             };
             for key in keys {
                 calls.entry(key.clone()).or_default().push(Call::write(*invoked, answered, value));
@@ -104,32 +112,32 @@ impl History {
         self.reads.iter().for_each(|(key, read)| calls.entry(key.clone()).or_default().push(*read));
         for (key, calls) in calls {
             if let Err(why) = linearizability::check(&calls) {
-                self.breach(LINEARIZABLE, format!("{key}: {why}"));
+                self.record_violation(LINEARIZABLE, format!("{key}: {why}"));
             }
         }
     }
 
     /// Checks that each write was applied as often as its outcome allows. `rows` is the final content of all partitions.
     pub(crate) fn check_once(&mut self, rows: &Rows) {
-        let breach = (0..).zip(&self.writes).find_map(|(value, write)| {
+        let violation = (0..).zip(&self.writes).find_map(|(value, write)| {
             let row = |key| rows.get(key).map_or(&[][..], Vec::as_slice);
             let count = |key| row(key).iter().filter(|held| **held == value).count();
             let counts: BTreeSet<usize> = write.keys.iter().map(count).collect();
-            let holds = match write.fate {
-                Fate::Refused => counts == [0].into(),
-                Fate::Unknown => counts == [0].into() || counts == [1].into(),
-                Fate::Answered { position, .. } => {
+            let holds = match write.outcome {
+                WriteOutcome::Refused => counts == [0].into(),
+                WriteOutcome::Unknown => counts == [0].into() || counts == [1].into(),
+                WriteOutcome::Answered { position, .. } => {
                     counts == [1].into() && row(&write.keys[0]).get(position) == Some(&value)
                 }
             };
             (!holds).then(|| format!("value {value} is there {counts:?} times: {write:?}"))
         });
-        breach.into_iter().for_each(|how| self.breach(ONCE, how));
+        violation.into_iter().for_each(|how| self.record_violation(ONCE, how));
     }
 }
 
 /// Returns true if the partitions cover every key exactly once, and each partition has its own group.
-pub(crate) fn tiles(map: &Map) -> bool {
+pub(crate) fn covers_all_keys(map: &Map) -> bool {
     let partitions = map.partitions();
     let groups: BTreeSet<GroupId> = partitions.iter().map(|partition| partition.group).collect();
     let mut next = Some(Key::default());

@@ -4,30 +4,30 @@ use consensus_api::NodeId;
 use quorate::{MultiPaxos, Raft};
 
 use super::actors::Actor;
-use super::assert_lawful;
-use super::scripted::told;
-use super::world::{Breaches, Cast, SECOND, Tested, World};
+use super::assert_no_violation;
+use super::scripted::on_both_engines;
+use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::Error;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
 
-told! {
+on_both_engines! {
     split_while_a_host_is_starting_waits_for_it => starting_host,
     split_while_a_host_is_down_is_refused => host_down,
-    split_whose_founder_fails_waits_and_survives_a_lost_log => failed_founder,
-    split_whose_founder_is_drained_completes_on_another_host => drained_founder,
-    split_recorded_with_a_majority_of_founders_seals_after_all_vote => majority_of_founders,
+    split_with_failed_member_waits_and_survives_lost_log => failed_initial_member,
+    split_with_drained_member_completes_on_another_host => drained_initial_member,
+    split_bootstrapped_by_majority_seals_after_all_vote => majority_as_initial_members,
 }
 
-fn without_host_3<E: Tested>(seed: u64) -> World {
-    let mut world = World::filled::<E>(seed, Cast::quiet(3));
+fn without_host_3<E: TestEngine>(seed: u64) -> World {
+    let mut world = World::filled::<E>(seed, ClusterSpec::quiet(3));
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
     world
 }
 
 /// Restarts host 3 and then crashes host 1. All keys must stay available.
-fn swap_failed_host(mut world: World) -> Breaches {
+fn swap_failed_host(mut world: World) -> Violations {
     world.sim.start(3);
     world.must(3, async |actor| actor.partitions.ready().await);
     world.sim.crash(1);
@@ -36,7 +36,7 @@ fn swap_failed_host(mut world: World) -> Breaches {
     world.finish()
 }
 
-fn host_down<E: Tested>() -> Breaches {
+fn host_down<E: TestEngine>() -> Violations {
     let mut world = without_host_3::<E>(20);
     let outcome = world.on(1, async |actor| actor.partitions.split("i").await);
     let Err(Error::Unavailable { reason }) = &outcome else { panic!("{outcome:?}") };
@@ -46,7 +46,7 @@ fn host_down<E: Tested>() -> Breaches {
     swap_failed_host(world)
 }
 
-fn starting_host<E: Tested>() -> Breaches {
+fn starting_host<E: TestEngine>() -> Violations {
     let mut world = without_host_3::<E>(23);
     let split = world.sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
     world.sim.run_for(2 * SECOND);
@@ -57,23 +57,23 @@ fn starting_host<E: Tested>() -> Breaches {
 }
 
 /// While the split waits for host 3, host 1 loses its log of the new group.
-fn failed_founder<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(3, Cast::quiet(3));
-    world.split_until(1, "i", Stage::Founding);
+fn failed_initial_member<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(3, ClusterSpec::quiet(3));
+    world.split_until(1, "i", Stage::Bootstrapping);
     world.sim.crash(3);
     world.sim.run_for(15 * SECOND);
     world.write_all(2);
-    let heir = world.map(1).partitions()[0].split.as_ref().expect("the split waits").group;
-    world.on(1, async move |actor| actor.lose_log(heir).await);
+    let new_group = world.map(1).partitions()[0].split.as_ref().expect("the split waits").group;
+    world.on(1, async move |actor| actor.lose_log(new_group).await);
     world.sim.kill(1);
-    let breaches = world.finish();
+    let violations = world.finish();
     assert_eq!(world.map(1).partitions().len(), 2);
-    breaches
+    violations
 }
 
-fn drained_founder<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(21, Cast::quiet(4));
-    world.split_until(1, "i", Stage::Founding);
+fn drained_initial_member<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(21, ClusterSpec::quiet(4));
+    world.split_until(1, "i", Stage::Bootstrapping);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
     world.must(1, async |actor| actor.partitions.drain(3).await);
@@ -88,9 +88,9 @@ fn drained_founder<E: Tested>() -> Breaches {
 }
 
 /// Hosts of version 0.1.1 record such splits.
-fn majority_of_founders<E: Tested>() -> Breaches {
+fn majority_as_initial_members<E: TestEngine>() -> Violations {
     let mut world = without_host_3::<E>(22);
-    let split = Change::Split { at: "i".into(), founders: vec![NodeId(1), NodeId(2)] };
+    let split = Change::Split { at: "i".into(), initial_members: vec![NodeId(1), NodeId(2)] };
     world.must(1, async |actor| actor.partitions.context().change(split).await);
     world.sim.run_for(10 * SECOND);
     assert_eq!(world.map(1).partitions().len(), 1, "the split waits");

@@ -8,11 +8,11 @@ use quorate::{MultiPaxos, Raft};
 use testkit::hosts::{Hindrance, Task, Weather};
 
 use super::actors::Actor;
-use super::assert_lawful;
-use super::table::{Append, Look};
-use super::world::{Breaches, Cast, SECOND, Tested, World};
+use super::assert_no_violation;
+use super::table::{Append, Lookup};
+use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use crate::map::placement::Stage;
-use crate::shard::request::{Order, command_bytes};
+use crate::shard::request::{ShardCommand, command_bytes};
 use crate::{Error, Key};
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -22,39 +22,39 @@ fn keys(names: &[&str]) -> Vec<Key> {
 }
 
 /// Defines tests that run a script on Raft and on Multi-Paxos.
-macro_rules! told {
-    ($($test:ident => $story:ident,)*) => {$(
+macro_rules! on_both_engines {
+    ($($test:ident => $script:ident,)*) => {$(
         #[test]
         fn $test() {
-            assert_lawful("Raft", $story::<Raft>());
-            assert_lawful("Multi-Paxos", $story::<MultiPaxos>());
+            assert_no_violation("Raft", $script::<Raft>());
+            assert_no_violation("Multi-Paxos", $script::<MultiPaxos>());
         }
     )*};
 }
 
-pub(super) use told;
+pub(super) use on_both_engines;
 
-told! {
-    a_router_with_an_old_map_gives_no_wrong_answer => old_map,
-    a_member_that_is_down_during_a_split_gets_both_halves_later => lagging_member,
-    a_group_whose_founder_answers_but_does_not_run_it_is_founded_anew => idle_founder,
-    a_sealed_half_survives_in_snapshots => blackout_with_a_sealed_half,
-    the_votes_of_a_new_group_survive_a_blackout => blackout_after_the_first_votes,
-    the_next_leader_continues_a_split => deposed_amid_a_split,
-    a_frame_that_arrives_twice_counts_once_also_after_a_restart => duplicates,
-    a_command_whose_answer_is_lost_has_an_unknown_outcome => lost_answer,
-    replicas_move_away_and_back_while_clients_write => away_and_back,
-    no_log_is_removed_before_the_new_replicas_vote => last_copy,
-    a_learner_that_loses_its_log_is_added_again => learner_without_its_log,
-    a_voter_that_loses_its_log_is_added_again => voter_without_its_log,
-    a_range_splits_while_clients_write => split_under_load,
-    a_move_to_a_dead_host_can_be_turned_back => turned_back,
-    a_dead_host_is_drained_and_removed => dead_host,
+on_both_engines! {
+    router_with_stale_map_returns_correct_results => old_map,
+    member_down_during_split_gets_both_halves_later => lagging_member,
+    group_with_idle_initial_member_is_bootstrapped_again => idle_initial_member,
+    sealed_half_in_snapshot_survives_power_loss => power_loss_with_sealed_half,
+    new_group_votes_survive_power_loss => power_loss_after_first_votes,
+    split_after_leader_change_completes => deposed_amid_a_split,
+    duplicate_frame_across_restart_executes_once => duplicates,
+    command_with_lost_response_has_unknown_outcome => lost_response,
+    move_away_and_back_under_load_completes => away_and_back,
+    move_keeps_old_logs_until_new_replicas_vote => last_copy,
+    learner_with_lost_log_is_added_again => learner_without_its_log,
+    voter_with_lost_log_is_added_again => voter_without_its_log,
+    split_under_load_completes => split_under_load,
+    move_to_dead_host_can_be_reverted => reverted_move,
+    dead_host_can_be_drained_and_removed => dead_host,
 }
 
 /// Resets the routers of a host with replicas and a host without to the maps from before a split and before a move.
-pub(super) fn old_map<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(1, Cast::quiet(5));
+pub(super) fn old_map<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(1, ClusterSpec::quiet(5));
     world.must(1, async |actor| actor.partitions.ready().await);
     let first = world.map(1);
     world.must(1, async |actor| actor.partitions.split("i").await);
@@ -79,17 +79,17 @@ pub(super) fn old_map<E: Tested>() -> Breaches {
     }
     // A change to the map gives every host the same map again.
     world.must(1, async |actor| actor.partitions.drain(5).await);
-    let breaches = world.finish();
+    let violations = world.finish();
     assert!(
-        outcomes.iter().all(|outcome| *outcome == Err(Error::Apart)) || !breaches.is_empty(),
+        outcomes.iter().all(|outcome| *outcome == Err(Error::Apart)) || !violations.is_empty(),
         "{outcomes:?}"
     );
-    breaches
+    violations
 }
 
 /// A member misses the seal and the release, and catches up with the old group by a snapshot. Finally both groups need its vote.
-pub(super) fn lagging_member<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(2, Cast::quiet(3));
+pub(super) fn lagging_member<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(2, ClusterSpec::quiet(3));
     world.split_until(1, "i", Stage::Opening);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
@@ -106,33 +106,34 @@ pub(super) fn lagging_member<E: Tested>() -> Breaches {
     world.finish()
 }
 
-pub(super) fn idle_founder<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(19, Cast::quiet(3));
-    let first = world.split_until(1, "i", Stage::Founding);
+/// An initial member of the new group responds to probes, but does not run the group.
+pub(super) fn idle_initial_member<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(19, ClusterSpec::quiet(3));
+    let first = world.split_until(1, "i", Stage::Bootstrapping);
     let actor = world.sim.app(3).unwrap();
     assert!(world.sim.run_until(SECOND, |_| actor.partitions.context().replica(first).is_some()));
     drop(actor);
     world.on(3, async move |actor| actor.lose_log(first).await);
-    let breaches = world.finish();
+    let violations = world.finish();
     assert_ne!(world.group_of("i"), first);
-    breaches
+    violations
 }
 
 /// Starts a split at `i`, and waits until the old group's leader has sealed the half. Returns the id of that leader.
 fn until_sealed(world: &mut World) -> u64 {
     (0..4).for_each(|_| world.write_all(1));
-    let (old, heir) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
+    let (old, new_group) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
     let leader = world.leader_of(old);
     world.must(leader, async move |actor| {
         let replica = actor.partitions.context().replica(old).unwrap();
-        while replica.read(move |shard| shard.sealed_for(heir).unwrap().is_none()).await? {}
+        while replica.read(move |shard| shard.sealed_for(new_group).unwrap().is_none()).await? {}
         Ok(())
     });
     leader
 }
 
-pub(super) fn blackout_with_a_sealed_half<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(4, Cast::quiet(3));
+pub(super) fn power_loss_with_sealed_half<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(4, ClusterSpec::quiet(3));
     until_sealed(&mut world);
     let old = world.group_of("a");
     let snapshots = [1, 2, 3].map(|host| {
@@ -144,26 +145,26 @@ pub(super) fn blackout_with_a_sealed_half<E: Tested>() -> Breaches {
     });
     world.sim.run_until(SECOND, |_| snapshots.iter().all(Task::is_over));
     assert!(snapshots.iter().all(|snapshot| snapshot.take().unwrap().is_ok()));
-    assert_eq!(world.map(1).partitions().len(), 1, "the split is under way");
+    assert_eq!(world.map(1).partitions().len(), 1, "the split is in progress");
     (1..=3).for_each(|host| world.sim.crash(host));
     world.finish()
 }
 
 /// Transfers leadership during a split. The old leader keeps running, with its steps in flight.
-pub(super) fn deposed_amid_a_split<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(5, Cast::busy(3));
+pub(super) fn deposed_amid_a_split<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(5, ClusterSpec::busy(3));
     let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
     world.must(leader, async move |actor| {
         Ok(actor.partitions.context().replica(old).unwrap().transfer_leadership(None).await?)
     });
-    assert_eq!(world.map(leader).partitions().len(), 1, "the split is under way");
+    assert_eq!(world.map(leader).partitions().len(), 1, "the split is in progress");
     world.sim.run_for(2 * SECOND);
     world.finish()
 }
 
 /// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no replica.
-pub(super) fn duplicates<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(6, Cast::quiet(4));
+pub(super) fn duplicates<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(6, ClusterSpec::quiet(4));
     let doubling = Weather { doubled_one_in: 1, lateness_max: 10 * SECOND, ..Weather::FAIR };
     world.must(4, async |actor| actor.partitions.ready().await);
     world.sim.set_weather(doubling.clone());
@@ -183,8 +184,8 @@ pub(super) fn duplicates<E: Tested>() -> Breaches {
 }
 
 /// Restarts the host that executed a command before its response is delivered.
-pub(super) fn lost_answer<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(7, Cast::quiet(4));
+pub(super) fn lost_response<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(7, ClusterSpec::quiet(4));
     world.write_all(4);
     let leader = world.leader_of(world.group_of("a"));
     world.sim.cut(leader, 4);
@@ -194,14 +195,14 @@ pub(super) fn lost_answer<E: Tested>() -> Breaches {
     world.sim.start(leader);
     world.sim.heal();
     world.sim.run_until(20 * SECOND, |_| write.is_over());
-    let (outcome, breaches) = (write.take().unwrap(), world.finish());
-    assert!(matches!(outcome, Err(Error::OutcomeUnknown { .. })) || !breaches.is_empty(), "{outcome:?}");
-    breaches
+    let (outcome, violations) = (write.take().unwrap(), world.finish());
+    assert!(matches!(outcome, Err(Error::OutcomeUnknown { .. })) || !violations.is_empty(), "{outcome:?}");
+    violations
 }
 
 /// Moves the replicas so that no initial replica remains. Frames of the removed replicas arrive late.
-pub(super) fn away_and_back<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(8, Cast::busy(4));
+pub(super) fn away_and_back<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(8, ClusterSpec::busy(4));
     let group = world.group_of("a");
     world.sim.set_weather(Weather { doubled_one_in: 10, lateness_max: SECOND, ..Weather::FAIR });
     for (from, to) in [(1, 4), (2, 1), (3, 2)] {
@@ -212,26 +213,26 @@ pub(super) fn away_and_back<E: Tested>() -> Breaches {
 }
 
 /// Moves 2 of 3 replicas concurrently.
-pub(super) fn last_copy<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(12, Cast::quiet(5));
+pub(super) fn last_copy<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(12, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
         world.sim.spawn(3, async move |actor, _| actor.partitions.move_replica(group, from, to).await);
     }
-    let breaches = world.finish();
+    let violations = world.finish();
     assert_eq!(world.map(3).placement(group).unwrap().to_string(), "on 3, 4, 5");
-    breaches
+    violations
 }
 
 /// Host 4 receives no map updates while its replica is moved away and back. Then it receives only the first of the 2 moves. The script
 /// needs Raft, whose learners receive entries only from the leader.
-pub(super) fn late_map() -> Breaches {
-    let mut world = World::filled::<Raft>(13, Cast::quiet(4));
+pub(super) fn late_map() -> Violations {
+    let mut world = World::filled::<Raft>(13, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     world.must(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
     world.must(1, async move |Actor { partitions, .. }| {
         partitions.context().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
-        Ok(partitions.context().core.transfer_leadership(Some(NodeId(3))).await?)
+        Ok(partitions.context().map_replica.transfer_leadership(Some(NodeId(3))).await?)
     });
     world.sim.sever(3, 4);
     world.must(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
@@ -248,12 +249,12 @@ pub(super) fn late_map() -> Breaches {
 }
 
 #[test]
-fn a_host_that_learns_late_of_its_removal_loses_no_vote() {
-    assert_lawful("Raft", late_map());
+fn host_with_late_map_loses_no_vote() {
+    assert_no_violation("Raft", late_map());
 }
 
-pub(super) fn learner_without_its_log<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(14, Cast::quiet(4));
+pub(super) fn learner_without_its_log<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(14, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     let leader = world.leader_of(group);
     let replica = world.sim.app(leader).unwrap().partitions.context().replica(group).unwrap();
@@ -266,22 +267,22 @@ pub(super) fn learner_without_its_log<E: Tested>() -> Breaches {
     world.finish()
 }
 
-pub(super) fn voter_without_its_log<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(17, Cast::quiet(3));
+pub(super) fn voter_without_its_log<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(17, ClusterSpec::quiet(3));
     let group = world.group_of("a");
     world.on(3, async move |actor| actor.lose_log(group).await);
     world.sim.kill(3);
     world.finish()
 }
 
-pub(super) fn split_under_load<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(15, Cast::busy(4));
+pub(super) fn split_under_load<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(15, ClusterSpec::busy(4));
     world.must(4, async |actor| actor.partitions.split("i").await);
     world.finish()
 }
 
-pub(super) fn turned_back<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(9, Cast::quiet(4));
+pub(super) fn reverted_move<E: TestEngine>() -> Violations {
+    let mut world = World::filled::<E>(9, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     world.sim.crash(4);
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
@@ -294,8 +295,9 @@ pub(super) fn turned_back<E: Tested>() -> Breaches {
 }
 
 /// Replaces a dead host that was also a voter of the map. Afterwards the cluster tolerates the loss of another host.
-pub(super) fn dead_host<E: Tested>() -> Breaches {
-    let mut world = World::filled::<E>(10, Cast { first_hosts: 3, slots: Some(3), ..Cast::quiet(4) });
+pub(super) fn dead_host<E: TestEngine>() -> Violations {
+    let mut world =
+        World::filled::<E>(10, ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) });
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.must(2, async |Actor { partitions, .. }| {
@@ -311,8 +313,8 @@ pub(super) fn dead_host<E: Tested>() -> Breaches {
 }
 
 #[test]
-fn partitions_serve_without_the_map_and_stale_queries_without_a_leader() {
-    let mut world = World::filled::<Raft>(11, Cast::quiet(5));
+fn requests_without_map_quorum_and_stale_reads_without_leader_succeed() {
+    let mut world = World::filled::<Raft>(11, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
         world.must(1, async move |actor| actor.partitions.move_replica(group, from, to).await);
@@ -324,19 +326,24 @@ fn partitions_serve_without_the_map_and_stale_queries_without_a_leader() {
     assert!(world.on(4, async |actor| actor.partitions.split("i").await).is_err());
     (3..=4).for_each(|host| world.sim.crash(host));
     world.sim.run_for(5 * SECOND);
-    let stale = world.must(5, async |actor| actor.partitions.query_stale(Look::Last("a".into())).await);
+    let stale = world.must(5, async |actor| actor.partitions.query_stale(Lookup::Last("a".into())).await);
     assert_eq!(stale.into_values().collect::<Vec<_>>(), [[16]]);
     let refused = world.on(5, async |actor| actor.read("a".into()).await);
     assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
-    assert_lawful("Raft", world.finish());
+    assert_no_violation("Raft", world.finish());
 }
 
 #[test]
-fn keys_on_both_sides_of_a_seal_are_apart_before_the_map_has_two_partitions() {
-    let mut world = World::filled::<Raft>(12, Cast::quiet(3));
+fn command_across_seal_before_map_update_fails_as_apart() {
+    let mut world = World::filled::<Raft>(12, ClusterSpec::quiet(3));
     let leader = until_sealed(&mut world);
     for host in world.sim.nodes() {
-        world.fates.hindrances.set(host, GroupId::ZERO, Hindrance::Stalled, world.sim.now() + 20 * SECOND);
+        world.fault_state.replica_faults.set(
+            host,
+            GroupId::ZERO,
+            Hindrance::Stalled,
+            world.sim.now() + 20 * SECOND,
+        );
     }
     let parted = world.on(leader, async |actor| actor.write(keys(&["h", "i"])).await);
     assert_eq!(parted, Err(Error::Apart));
@@ -347,12 +354,12 @@ fn keys_on_both_sides_of_a_seal_are_apart_before_the_map_has_two_partitions() {
         Ok(())
     });
     assert!(world.map(leader).partition_of(b"i").unwrap().split.is_some());
-    assert_lawful("Raft", world.finish());
+    assert_no_violation("Raft", world.finish());
 }
 
 #[test]
-fn a_command_for_a_replica_on_the_same_host_sends_no_frame_of_its_own() {
-    let mut world = World::filled::<Raft>(16, Cast::quiet(3));
+fn command_with_local_replica_sends_no_rpc() {
+    let mut world = World::filled::<Raft>(16, ClusterSpec::quiet(3));
     let group = world.group_of("a");
     let host = world.leader_of(group) % 3 + 1;
     let [routed, plain] = [true, false].map(|is_routed| {
@@ -363,8 +370,8 @@ fn a_command_for_a_replica_on_the_same_host_sends_no_frame_of_its_own() {
                 if is_routed {
                     partitions.propose(command).await?;
                 } else {
-                    let order = command_bytes(&command).and_then(Order::decode).unwrap();
-                    partitions.context().replica(group).unwrap().propose(order).await?;
+                    let shard_command = command_bytes(&command).and_then(ShardCommand::decode).unwrap();
+                    partitions.context().replica(group).unwrap().propose(shard_command).await?;
                 }
             }
             Ok(())
@@ -380,63 +387,64 @@ const SPLIT_OPERATIONS: u64 = 40;
 
 /// Cuts the power during a split. The new group has its own log from its first vote on, and nothing that the old group does may replace
 /// that log. Returns the world, the new group, and whether the split was in progress when the old group's leader crashed.
-fn power_fails_amid_a_split<E: Tested>(seed: u64) -> (World, GroupId, bool) {
-    let mut world = World::filled::<E>(seed, Cast::quiet(3));
-    let stage = if seed.is_multiple_of(4) { Stage::Founding } else { Stage::Opening };
-    let heir = world.split_until(1, "i", stage);
+fn power_fails_amid_a_split<E: TestEngine>(seed: u64) -> (World, GroupId, bool) {
+    let mut world = World::filled::<E>(seed, ClusterSpec::quiet(3));
+    let stage = if seed.is_multiple_of(4) { Stage::Bootstrapping } else { Stage::Opening };
+    let new_group = world.split_until(1, "i", stage);
     // Even seeds crash all hosts, odd seeds only the leader.
     let leader = world.leader_of(world.group_of("a"));
     for host in (1..=3).filter(|host| seed.is_multiple_of(2) || *host == leader) {
         world.sim.crash_amid_writes(host, seed * 7 % SPLIT_OPERATIONS);
     }
-    let mut was_under_way = true;
+    let mut was_in_progress = true;
     world.sim.run_until(SECOND, |sim| {
         let Some(actor) = sim.app(leader) else { return true };
-        was_under_way = actor.partitions.map().partitions().len() == 1;
+        was_in_progress = actor.partitions.map().partitions().len() == 1;
         false
     });
     world.sim.run_for(SECOND);
-    (world, heir, was_under_way)
+    (world, new_group, was_in_progress)
 }
 
 /// Crashes all hosts after the new group has elected a leader, and before it has its keys.
-pub(super) fn blackout_after_the_first_votes<E: Tested>() -> Breaches {
-    let (mut world, _, was_under_way) = power_fails_amid_a_split::<E>(6);
-    assert!(was_under_way);
+pub(super) fn power_loss_after_first_votes<E: TestEngine>() -> Violations {
+    let (mut world, _, was_in_progress) = power_fails_amid_a_split::<E>(6);
+    assert!(was_in_progress);
     world.finish()
 }
 
 pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
     let (mut hits, mut voters) = (0, 0);
     for seed in seeds.clone() {
-        for story in [power_fails_amid_a_split::<Raft>, power_fails_amid_a_split::<MultiPaxos>] {
-            let (mut world, heir, was_under_way) = story(seed);
-            assert_lawful(format_args!("seed {seed}"), world.finish());
+        for script in [power_fails_amid_a_split::<Raft>, power_fails_amid_a_split::<MultiPaxos>] {
+            let (mut world, new_group, was_in_progress) = script(seed);
+            assert_no_violation(format_args!("seed {seed}"), world.finish());
             assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
-            hits += usize::from(was_under_way);
-            voters += world.history().voters_restarted.iter().filter(|group| **group == heir).count();
+            hits += usize::from(was_in_progress);
+            voters += world.history().voters_restarted.iter().filter(|group| **group == new_group).count();
         }
     }
-    println!("{hits} splits were interrupted, {voters} replicas of new groups were held to their votes");
+    println!("{hits} splits were interrupted, {voters} replicas of new groups were checked for their votes");
     assert!(hits >= seeds.clone().count(), "the power has mostly failed too late");
     assert!(voters >= seeds.count(), "the power has mostly failed before the first vote");
 }
 
 #[test]
-fn a_split_forgets_nothing_wherever_the_power_fails() {
+fn split_power_loss_at_any_point_loses_nothing() {
     power_fails_amid_splits(super::seeds(0..3));
 }
 
 #[test]
 #[ignore = "takes long"]
-fn hundreds_of_partitions_are_founded_and_spread_over_a_new_host() {
-    let mut world = World::new::<Raft>(18, Cast { first_hosts: 3, slots: Some(200), ..Cast::quiet(4) });
+fn hundreds_of_partitions_bootstrap_and_rebalance() {
+    let mut world =
+        World::new::<Raft>(18, ClusterSpec { first_hosts: 3, slots: Some(200), ..ClusterSpec::quiet(4) });
     world.must(1, async |actor| actor.partitions.ready().await);
     world.write_all(1);
     world.must(1, async |Actor { partitions, .. }| {
         partitions.add_host(4, "").await?;
         partitions.run(&partitions.plan().await?).await
     });
-    assert_lawful("Raft", world.finish());
+    assert_no_violation("Raft", world.finish());
     assert_eq!(world.sim.app(4).unwrap().logs.groups().len(), 1 + 150);
 }

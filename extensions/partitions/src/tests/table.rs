@@ -17,7 +17,7 @@ pub(crate) struct Table(pub(crate) Rows);
 pub(crate) struct Append(pub(crate) Vec<Key>, pub(crate) u64);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Look {
+pub(crate) enum Lookup {
     Last(Key),
     Rows(KeyRange),
 }
@@ -41,16 +41,16 @@ impl StateMachine for Table {
 }
 
 impl Queryable for Table {
-    type Query = Look;
+    type Query = Lookup;
     type Answer = Rows;
 
-    fn query(&self, look: Look) -> Rows {
-        match look {
-            Look::Last(key) => {
+    fn query(&self, lookup: Lookup) -> Rows {
+        match lookup {
+            Lookup::Last(key) => {
                 let last = self.0.get(&key).and_then(|values| values.last());
                 last.map(|last| (key, vec![*last])).into_iter().collect()
             }
-            Look::Rows(range) => {
+            Lookup::Rows(range) => {
                 let rows = self.0.iter().filter(|(key, _)| range.contains(key.as_ref()));
                 rows.map(|(key, values)| (key.clone(), values.clone())).collect()
             }
@@ -63,10 +63,10 @@ impl Partition for Table {
         keys
     }
 
-    fn query_keys(look: &Look) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        match look {
-            Look::Last(key) => Some(key),
-            Look::Rows(_) => None,
+    fn query_keys(lookup: &Lookup) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
+        match lookup {
+            Lookup::Last(key) => Some(key),
+            Lookup::Rows(_) => None,
         }
     }
 

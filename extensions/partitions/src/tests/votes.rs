@@ -22,9 +22,9 @@ pub(crate) struct Votes {
 }
 
 /// The hard states of each replica that its group relies on.
-pub(crate) type Ballots = BTreeMap<(NodeId, GroupId), Votes>;
+pub(crate) type VotesByReplica = BTreeMap<(NodeId, GroupId), Votes>;
 
-pub(crate) struct Witness<S> {
+pub(crate) struct VoteChecker<S> {
     pub(crate) storage: S,
     pub(crate) host: NodeId,
     pub(crate) history: Arc<Mutex<History>>,
@@ -32,8 +32,8 @@ pub(crate) struct Witness<S> {
     pub(crate) map: Arc<OnceLock<Arc<LatestMap>>>,
 }
 
-impl<S: GroupStorage> GroupStorage for Witness<S> {
-    type Log = Witnessed<S::Log>;
+impl<S: GroupStorage> GroupStorage for VoteChecker<S> {
+    type Log = CheckedLog<S::Log>;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
         self.storage.engine()
@@ -48,7 +48,7 @@ impl<S: GroupStorage> GroupStorage for Witness<S> {
     }
 
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
-        Ok(Witnessed {
+        Ok(CheckedLog {
             log: self.storage.log(group)?,
             replica: (self.host, group),
             history: self.history.clone(),
@@ -59,7 +59,7 @@ impl<S: GroupStorage> GroupStorage for Witness<S> {
     fn remove(&mut self, group: GroupId) -> LogRemoval {
         let map = self.map.get().map(|latest| latest.get()).unwrap_or_default();
         if !map.placement(group).is_some_and(|placement| placement.is_settled_on(self.host)) {
-            self.history.lock().unwrap().ballots.remove(&(self.host, group));
+            self.history.lock().unwrap().votes_by_replica.remove(&(self.host, group));
         }
         self.storage.remove(group)
     }
@@ -69,13 +69,13 @@ impl<S: GroupStorage> GroupStorage for Witness<S> {
     }
 }
 
-pub(crate) struct Witnessed<L> {
+pub(crate) struct CheckedLog<L> {
     log: L,
     replica: (NodeId, GroupId),
     history: Arc<Mutex<History>>,
 }
 
-impl<L: LogStorage> LogStorage for Witnessed<L> {
+impl<L: LogStorage> LogStorage for CheckedLog<L> {
     type Reader = L::Reader;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
@@ -86,10 +86,15 @@ impl<L: LogStorage> LogStorage for Witnessed<L> {
         let recovered = self.log.attach(identity)?;
         let (found, mut history) = (&recovered.outline.hard_state, self.history.lock().unwrap());
         let votes = Votes { durable: found.clone(), written: VecDeque::new() };
-        if let Some(before) = history.ballots.insert(self.replica, votes).filter(|it| it.durable.is_some()) {
+        if let Some(before) =
+            history.votes_by_replica.insert(self.replica, votes).filter(|it| it.durable.is_some())
+        {
             history.voters_restarted.push(self.replica.1);
             if *found != before.durable && before.written.iter().all(|(_, it)| Some(it) != found.as_ref()) {
-                history.breach(VOTES, format!("{:?} starts with {found:?} after {before:?}", self.replica));
+                history.record_violation(
+                    VOTES,
+                    format!("{:?} starts with {found:?} after {before:?}", self.replica),
+                );
             }
         }
         Ok(recovered)
@@ -98,8 +103,8 @@ impl<L: LogStorage> LogStorage for Witnessed<L> {
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         for op in batch.ops() {
             if let Op::HardState(bytes) = op {
-                let ballots = &mut self.history.lock().unwrap().ballots;
-                ballots.entry(self.replica).or_default().written.push_back((seq, bytes.clone()));
+                let votes_by_replica = &mut self.history.lock().unwrap().votes_by_replica;
+                votes_by_replica.entry(self.replica).or_default().written.push_back((seq, bytes.clone()));
             }
         }
         self.log.submit(seq, batch)
@@ -108,7 +113,7 @@ impl<L: LogStorage> LogStorage for Witnessed<L> {
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let polled = self.log.poll_durable(cx);
         if let Poll::Ready(Ok(durable)) = &polled
-            && let Some(votes) = self.history.lock().unwrap().ballots.get_mut(&self.replica)
+            && let Some(votes) = self.history.lock().unwrap().votes_by_replica.get_mut(&self.replica)
         {
             while votes.written.front().is_some_and(|(seq, _)| seq <= durable) {
                 votes.durable = votes.written.pop_front().map(|(_, bytes)| bytes);

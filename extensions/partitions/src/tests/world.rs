@@ -12,36 +12,37 @@ use testkit::hosts::{Boot, Setup, Simulation};
 
 use super::actors::{Actor, all_keys};
 use super::files::Files;
-use super::nemesis::Fates;
-use super::properties::{ENDS, History, Law};
-use super::votes::Witness;
+use super::nemesis::FaultState;
+use super::properties::{ENDS, History, Property};
+use super::votes::VoteChecker;
 use crate::map::placement::Stage;
 use crate::{Error, Key, Map, Partitions, PartitionsConfig};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that follow an audit.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The first violation of each property.
-pub(crate) type Breaches = BTreeMap<Law, String>;
+pub(crate) type Violations = BTreeMap<Property, String>;
 
-pub(crate) trait Tested: Engine<Options: Sync> {
+pub(crate) trait TestEngine: Engine<Options: Sync> {
     fn options() -> Self::Options {
         Self::Options::default()
     }
 }
 
-impl Tested for Raft {}
+impl TestEngine for Raft {}
 
-impl Tested for MultiPaxos {
+impl TestEngine for MultiPaxos {
     /// Returns options with a small window, because each membership change fills the window.
     fn options() -> MultiPaxosOptions {
         MultiPaxosOptions::default().window_entries_max(8)
     }
 }
 
+/// The shape and background load of a simulated cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Cast {
+pub(crate) struct ClusterSpec {
     pub(crate) hosts: u64,
     /// Number of initial hosts. Hosts with higher ids join later.
     pub(crate) first_hosts: u64,
@@ -51,7 +52,7 @@ pub(crate) struct Cast {
     pub(crate) has_operators: bool,
 }
 
-impl Cast {
+impl ClusterSpec {
     /// Returns a cluster without background clients or operators.
     pub(crate) const fn quiet(hosts: u64) -> Self {
         Self { hosts, first_hosts: hosts, slots: None, has_clients: false, has_operators: false }
@@ -62,58 +63,67 @@ impl Cast {
     }
 }
 
+/// A simulated cluster with its recorded history.
 pub(crate) struct World {
     pub(crate) sim: Simulation<Actor>,
-    pub(crate) fates: Fates,
+    pub(crate) fault_state: FaultState,
     history: Arc<Mutex<History>>,
 }
 
 impl World {
-    pub(crate) fn new<E: Tested>(seed: u64, cast: Cast) -> Self {
-        let (history, fates) = (Arc::<Mutex<History>>::default(), Fates::default());
-        let shared = (history.clone(), fates.clone());
-        let mut setup = Setup::new(seed, cast.hosts);
+    pub(crate) fn new<E: TestEngine>(seed: u64, spec: ClusterSpec) -> Self {
+        let (history, fault_state) = (Arc::<Mutex<History>>::default(), FaultState::default());
+        let shared = (history.clone(), fault_state.clone());
+        let mut setup = Setup::new(seed, spec.hosts);
         setup.tells = std::env::var_os("QUORATE_TELL").is_some();
         let sim = Simulation::new(setup, Files::new, move |Boot { process, storage, transport }| {
-            let (history, fates) = shared.clone();
+            let (history, fault_state) = shared.clone();
             async move {
                 // Short logs make a lagging replica need a snapshot, and small chunks make a split take many steps.
                 let groups = NodeConfig::default().snapshot_every_entries(12).keep_bytes(0);
                 let map = Arc::new(OnceLock::new());
-                let (storage, transport) =
-                    (fates.hindrances.wrap(&process, storage), fates.hindrances.wrap(&process, transport));
+                let (storage, transport) = (
+                    fault_state.replica_faults.wrap(&process, storage),
+                    fault_state.replica_faults.wrap(&process, transport),
+                );
                 let storage =
-                    Witness { storage, host: process.id(), history: history.clone(), map: map.clone() };
+                    VoteChecker { storage, host: process.id(), history: history.clone(), map: map.clone() };
                 let host = Host::<()>::builder("table", process.id()).storage(storage).transport(transport);
                 let host = host.engine::<E>().group_config(groups).clock(process.clock());
-                let host = host.config(fates.config_of(process.id())).simulated(process.seed()).start()?;
-                fates.befall(&host).await?;
+                let host =
+                    host.config(fault_state.config_of(process.id())).simulated(process.seed()).start()?;
+                fault_state.apply_log_loss(&host).await?;
                 let builder =
-                    Partitions::open(&host).engine_options(E::options()).hosts(1..=cast.first_hosts);
+                    Partitions::open(&host).engine_options(E::options()).hosts(1..=spec.first_hosts);
                 let builder = builder.config(PartitionsConfig::default().piece_bytes_max(8));
-                let builder = match cast.slots {
-                    _ if process.id().0 > cast.first_hosts => builder.join(),
+                let builder = match spec.slots {
+                    _ if process.id().0 > spec.first_hosts => builder.join(),
                     Some(slots) => builder.by_hash(slots),
                     None => builder.by_range([""]),
                 };
-                let actor =
-                    Actor { partitions: builder.start()?, process, history, fates, logs: Arc::new(host) };
+                let actor = Actor {
+                    partitions: builder.start()?,
+                    process,
+                    history,
+                    fault_state,
+                    logs: Arc::new(host),
+                };
                 map.get_or_init(|| actor.partitions.context().latest.clone());
-                if cast.has_clients {
-                    tokio::spawn(actor.clone().be_client());
+                if spec.has_clients {
+                    tokio::spawn(actor.clone().run_client());
                 }
-                if cast.has_operators {
-                    tokio::spawn(actor.clone().be_operator(cast.hosts));
+                if spec.has_operators {
+                    tokio::spawn(actor.clone().run_operator(spec.hosts));
                 }
                 Ok(actor)
             }
         });
-        Self { sim, fates, history }
+        Self { sim, fault_state, history }
     }
 
     /// Returns a world whose partitions serve, with a value at each key.
-    pub(crate) fn filled<E: Tested>(seed: u64, cast: Cast) -> Self {
-        let mut world = Self::new::<E>(seed, cast);
+    pub(crate) fn filled<E: TestEngine>(seed: u64, spec: ClusterSpec) -> Self {
+        let mut world = Self::new::<E>(seed, spec);
         world.write_all(1);
         world
     }
@@ -140,7 +150,7 @@ impl World {
                 .into_iter()
                 .find(|host| sim.app(*host).is_some_and(|it| it.partitions.context().leads(group)))
         };
-        self.sim.run_until(PATIENCE, |sim| leader(sim).is_some());
+        self.sim.run_until(TIMEOUT, |sim| leader(sim).is_some());
         leader(&self.sim).unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader"))).0
     }
 
@@ -175,31 +185,31 @@ impl World {
     pub(crate) fn split_until(&mut self, host: u64, at: &str, stage: Stage) -> GroupId {
         let key = Key::from(at);
         self.sim.spawn(host, async |actor, _| actor.partitions.split(key).await);
-        let heir = |sim: &Simulation<Actor>| {
+        let new_group = |sim: &Simulation<Actor>| {
             sim.nodes().into_iter().find_map(|host| {
                 let map = sim.app(host)?.partitions.map();
-                let heir = map.partition_of(at.as_bytes())?.split.as_ref()?.group;
-                (map.stage(heir) == Some(stage)).then_some(heir)
+                let new_group = map.partition_of(at.as_bytes())?.split.as_ref()?.group;
+                (map.stage(new_group) == Some(stage)).then_some(new_group)
             })
         };
-        self.sim.run_until(PATIENCE, |sim| heir(sim).is_some());
-        heir(&self.sim)
+        self.sim.run_until(TIMEOUT, |sim| new_group(sim).is_some());
+        new_group(&self.sim)
             .unwrap_or_else(|| self.sim.fail(format!("the split does not begin\n{}", self.state())))
     }
 
     /// Stops all faults, waits until all changes are complete, and checks all properties.
-    pub(crate) fn finish(&mut self) -> Breaches {
+    pub(crate) fn finish(&mut self) -> Violations {
         self.history().is_over = true;
         self.sim.calm();
         // Lets the requests in flight complete.
         self.sim.run_for(3 * SECOND);
-        let deadline = self.sim.now() + PATIENCE;
-        while self.disorder().is_some() && self.sim.now() < deadline {
+        let deadline = self.sim.now() + TIMEOUT;
+        while self.divergence().is_some() && self.sim.now() < deadline {
             self.sim.run_for(SECOND / 2);
         }
-        if let Some(disorder) = self.disorder() {
+        if let Some(divergence) = self.divergence() {
             let state = self.state();
-            self.history().breach(ENDS, format!("{disorder}\n{state}"));
+            self.history().record_violation(ENDS, format!("{divergence}\n{state}"));
         }
         for host in self.sim.nodes() {
             self.on(host.0, async |actor| actor.audit().await);
@@ -207,14 +217,14 @@ impl World {
         let host = self.newest_map().hosts().last().unwrap_or(NodeId(1));
         match self.on(host.0, async |actor| actor.scan().await) {
             Ok(rows) => self.history().check_once(&rows),
-            Err(error) => self.history().breach(ENDS, format!("the last scan fails: {error}")),
+            Err(error) => self.history().record_violation(ENDS, format!("the last scan fails: {error}")),
         }
         self.history().check_linearizable();
         self.history().broken.clone()
     }
 
     /// Describes a difference between the hosts and a settled map, or returns `None` if they have converged.
-    fn disorder(&self) -> Option<String> {
+    fn divergence(&self) -> Option<String> {
         let map = self.newest_map();
         if !map.is_settled() {
             return Some("the map has not settled".to_owned());
@@ -229,8 +239,9 @@ impl World {
                 return Some(format!("host {host} has an old map, or the logs {:?}", actor.logs.groups()));
             }
             let differs = listed.into_iter().find(|group| {
-                let status =
-                    context.replica(*group).map_or_else(|| context.core.status(), |replica| replica.status());
+                let status = context
+                    .replica(*group)
+                    .map_or_else(|| context.map_replica.status(), |replica| replica.status());
                 let (members, voters) = (status.membership, map.placement(*group).unwrap().hosts());
                 let count = if *group == GroupId::ZERO { map.hosts().count() } else { voters.len() };
                 status.leader.is_none() || members.voters() != voters || members.members().count() != count
@@ -244,10 +255,11 @@ impl World {
         let mut state = String::new();
         for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
             let (context, map) = (actor.partitions.context(), actor.partitions.map());
-            writeln!(state, "host {}, {:?}: {map}", context.id, context.rpc.life()).unwrap();
+            writeln!(state, "host {}, {:?}: {map}", context.id, context.rpc.incarnation()).unwrap();
             let replicas =
                 map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
-            for (group, status) in [(GroupId::ZERO, context.core.status())].into_iter().chain(replicas) {
+            for (group, status) in [(GroupId::ZERO, context.map_replica.status())].into_iter().chain(replicas)
+            {
                 let (members, notes) = (&status.membership, &status.notes);
                 let members = (members.voters(), members.outgoing(), members.learners());
                 writeln!(state, "  group {group}: {status}; {members:?} {:?} {notes:?}", status.stopped)

@@ -16,13 +16,13 @@ use crate::route::Freshness;
 use crate::time::HybridTime;
 
 /// The reason why an attempt did not commit.
-enum Setback {
+enum AttemptFailure {
     /// The attempt conflicted with this lock.
     Locked(HeldKey),
     Failed(Error),
 }
 
-impl From<Error> for Setback {
+impl From<Error> for AttemptFailure {
     fn from(error: Error) -> Self {
         Self::Failed(error)
     }
@@ -39,11 +39,11 @@ impl Coordinator {
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
         let after = self.now().max(self.latest()?.unwrap_or_default());
-        let others = self.take_others(&mut accesses, &attempt.name.home)?;
+        let secondaries = self.take_secondaries(&mut accesses, &attempt.name.primary)?;
         let prepared: Keys =
-            others.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
+            secondaries.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
 
-        let decided = match self.prepare_all(&attempt, after, others, deadline).await {
+        let decided = match self.prepare_all(&attempt, after, secondaries, deadline).await {
             Ok(after) => {
                 let (sent, prepared) = (attempt.clone(), prepared.clone());
                 self.decide(
@@ -53,7 +53,7 @@ impl Coordinator {
                 )
                 .await
             }
-            Err(setback) => Err(setback),
+            Err(failure_of) => Err(failure_of),
         };
 
         match &decided {
@@ -61,25 +61,29 @@ impl Coordinator {
                 self.finish_commit(&attempt, prepared, commit.time);
             }
             // The locks stay. A request that finds them asks the primary for the outcome.
-            Err(Setback::Failed(Error::OutcomeUnknown { .. })) => {}
+            Err(AttemptFailure::Failed(Error::OutcomeUnknown { .. })) => {}
             _ => self.finish_abort(&attempt, prepared),
         }
         match decided {
             Ok(commit) => self.acknowledge(&attempt.name, commit, deadline).await,
-            Err(Setback::Failed(error)) => Err(error),
+            Err(AttemptFailure::Failed(error)) => Err(error),
             // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
-            Err(Setback::Locked(held)) => self.clear(held, deadline).await.and(Err(Error::Conflict)),
+            Err(AttemptFailure::Locked(held)) => self.clear(held, deadline).await.and(Err(Error::Conflict)),
         }
     }
 
     /// Removes and returns the accesses outside the primary partition.
-    fn take_others(&self, accesses: &mut Vec<Access>, home: &Bytes) -> Result<ByGroup<Vec<Access>>, Error> {
-        if accesses.iter().all(|access| access.key == *home) {
+    fn take_secondaries(
+        &self,
+        accesses: &mut Vec<Access>,
+        primary: &Bytes,
+    ) -> Result<ByGroup<Vec<Access>>, Error> {
+        if accesses.iter().all(|access| access.key == *primary) {
             return Ok(ByGroup::new());
         }
-        let group = self.group_of(home)?;
+        let group = self.group_of(primary)?;
         let is_other =
-            |access: &mut Access| access.key != *home && self.route.group_of(&access.key) != Some(group);
+            |access: &mut Access| access.key != *primary && self.route.group_of(&access.key) != Some(group);
         self.by_group(accesses.extract_if(.., is_other), |access| &access.key)
     }
 
@@ -88,16 +92,16 @@ impl Coordinator {
         &self,
         attempt: &Attempt,
         after: HybridTime,
-        mut others: ByGroup<Vec<Access>>,
+        mut secondaries: ByGroup<Vec<Access>>,
         deadline: Time,
-    ) -> Result<HybridTime, Setback> {
+    ) -> Result<HybridTime, AttemptFailure> {
         let vote = |(_, accesses)| self.prepare(attempt, after, accesses, deadline);
-        match others.len() {
+        match secondaries.len() {
             0 => Ok(after),
             // The most common case avoids the allocations of `join_all`.
-            1 => Ok(after.max(vote(others.remove(0)).await?)),
+            1 => Ok(after.max(vote(secondaries.remove(0)).await?)),
             _ => {
-                let votes = join_all(others.into_iter().map(vote)).await;
+                let votes = join_all(secondaries.into_iter().map(vote)).await;
                 votes.into_iter().try_fold(after, |after, vote| Ok(after.max(vote?)))
             }
         }
@@ -109,15 +113,20 @@ impl Coordinator {
         after: HybridTime,
         accesses: Vec<Access>,
         deadline: Time,
-    ) -> Result<HybridTime, Setback> {
+    ) -> Result<HybridTime, AttemptFailure> {
         let step = Step::Prepare { attempt: attempt.clone(), after, accesses };
         match self.send(step, deadline).await.map_err(Error::of_route)? {
             Reply::Prepared(time) => Ok(time),
-            refusal => Err(self.setback(&attempt.name, refusal)),
+            refusal => Err(self.failure_of(&attempt.name, refusal)),
         }
     }
 
-    async fn decide(&self, attempt: &Attempt, commit: Step, deadline: Time) -> Result<Commit, Setback> {
+    async fn decide(
+        &self,
+        attempt: &Attempt,
+        commit: Step,
+        deadline: Time,
+    ) -> Result<Commit, AttemptFailure> {
         let unknown = || Error::OutcomeUnknown { name: attempt.name.clone() };
         let reply = match self.send(commit, deadline).await {
             Ok(reply) => reply,
@@ -127,7 +136,7 @@ impl Coordinator {
                     return Err(Error::of_route(error).into());
                 }
                 // The commit may still be in flight. Of commit and abort, the first in the primary's log wins.
-                match self.persist(deadline, || self.abort(attempt, deadline)).await {
+                match self.retry(deadline, || self.abort(attempt, deadline)).await {
                     Ok(Verdict::Forgotten { .. }) | Err(_) => return Err(unknown().into()),
                     Ok(verdict) => Reply::Decided(verdict),
                 }
@@ -135,13 +144,13 @@ impl Coordinator {
         };
         match reply {
             Reply::Decided(Verdict::Committed(commit)) => Ok(commit),
-            refusal => Err(self.setback(&attempt.name, refusal)),
+            refusal => Err(self.failure_of(&attempt.name, refusal)),
         }
     }
 
-    fn setback(&self, name: &TransactionName, refusal: Reply) -> Setback {
-        Setback::Failed(match refusal {
-            Reply::Conflict(Some(held)) => return Setback::Locked(held),
+    fn failure_of(&self, name: &TransactionName, refusal: Reply) -> AttemptFailure {
+        AttemptFailure::Failed(match refusal {
+            Reply::Conflict(Some(held)) => return AttemptFailure::Locked(held),
             Reply::Conflict(None) | Reply::Decided(Verdict::Aborted | Verdict::Committed(_)) => {
                 Error::Conflict
             }
@@ -164,7 +173,7 @@ impl Coordinator {
     }
 
     /// Returns the commit under `name`, if the nearest replica of the primary has applied it.
-    pub(crate) async fn recall(
+    pub(crate) async fn find_commit(
         &self,
         name: &TransactionName,
         deadline: Time,
@@ -182,8 +191,8 @@ impl Coordinator {
         name: &TransactionName,
         deadline: Time,
     ) -> Result<Option<Commit>, Error> {
-        let ask = || self.ask_home(Step::Withdraw(name.clone()), deadline);
-        match self.persist(deadline, ask).await {
+        let ask = || self.ask_primary(Step::Withdraw(name.clone()), deadline);
+        match self.retry(deadline, ask).await {
             Ok(Verdict::Committed(commit)) => self.acknowledge(name, commit, deadline).await.map(Some),
             Ok(Verdict::Aborted | Verdict::Withdrawn) => Ok(None),
             Ok(Verdict::Forgotten { .. }) => Err(Error::Forgotten { name: name.clone() }),

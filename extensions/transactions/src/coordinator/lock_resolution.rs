@@ -16,7 +16,7 @@ use crate::time::HybridTime;
 
 /// The result of resolving a lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fate {
+pub(super) enum LockOutcome {
     /// The holder committed at this timestamp.
     Committed(HybridTime),
     Aborted,
@@ -25,6 +25,7 @@ pub(super) enum Fate {
 }
 
 impl Coordinator {
+    /// Queries the primary for the decision about `attempt`.
     pub(super) async fn verdict(
         &self,
         attempt: &Attempt,
@@ -39,16 +40,16 @@ impl Coordinator {
 
     /// Aborts the attempt unless it is decided, and returns the decision.
     pub(super) async fn abort(&self, attempt: &Attempt, deadline: Time) -> Result<Verdict, Error> {
-        self.ask_home(Step::Abort(attempt.clone()), deadline).await
+        self.ask_primary(Step::Abort(attempt.clone()), deadline).await
     }
 
     /// Aborts the holder of a lock unless it is decided. The holder's timestamp is trusted, because the partition that granted the lock accepted it.
     pub(super) async fn abort_holder(&self, held: &HeldKey, deadline: Time) -> Result<Verdict, Error> {
-        self.hear(held.holder.name.born);
+        self.observe_time(held.holder.name.born);
         self.abort(&held.holder, deadline).await
     }
 
-    pub(super) async fn ask_home(&self, step: Step, deadline: Time) -> Result<Verdict, Error> {
+    pub(super) async fn ask_primary(&self, step: Step, deadline: Time) -> Result<Verdict, Error> {
         match self.send(step, deadline).await.map_err(Error::of_route)? {
             Reply::Decided(verdict) => Ok(verdict),
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
@@ -58,25 +59,25 @@ impl Coordinator {
 
     /// Waits until the lock's holder is decided or the lock is gone, and aborts the holder after `lock_timeout`. Decisions are final, so
     /// they can be read from any replica.
-    pub(super) async fn resolve(&self, held: &HeldKey, deadline: Time) -> Result<Fate, Error> {
-        let patience = self.clock.now() + self.config.lock_timeout;
-        let (mut looks, mut freshness) = (0_u32, Freshness::Any);
+    pub(super) async fn resolve(&self, held: &HeldKey, deadline: Time) -> Result<LockOutcome, Error> {
+        let abort_at = self.clock.now() + self.config.lock_timeout;
+        let (mut polls, mut freshness) = (0_u32, Freshness::Any);
         loop {
             let mut verdict = self.verdict(&held.holder, Freshness::Any, deadline).await?;
             if mutated("coordinator/undecided-taken-for-aborted") {
                 verdict = verdict.or(Some(Verdict::Aborted));
             }
-            if verdict.is_none() && self.clock.now() >= patience {
+            if verdict.is_none() && self.clock.now() >= abort_at {
                 verdict = Some(self.abort_holder(held, deadline).await?);
             }
             if let Some(verdict) = verdict {
                 if let Some(time) = verdict.time_of(&held.holder) {
-                    return Ok(Fate::Committed(time));
+                    return Ok(LockOutcome::Committed(time));
                 }
                 self.finish_abort(&held.holder, [held.key.clone()].into());
                 // A holder whose outcome has expired may have committed, if its lock was read from a lagging replica.
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
-                    return Ok(Fate::Aborted);
+                    return Ok(LockOutcome::Aborted);
                 }
                 if !mutated("coordinator/lagging-replica-awaited") {
                     freshness = Freshness::Linearizable;
@@ -84,22 +85,22 @@ impl Coordinator {
             }
             // A coordinator that gives up releases its locks without recording an abort in the primary.
             if self.query(Query::Holds(held.clone()), freshness, deadline).await? == Answer::Holds(false) {
-                return Ok(Fate::Gone(freshness));
+                return Ok(LockOutcome::Gone(freshness));
             }
             if self.clock.now() >= deadline {
                 return Err(Error::Conflict);
             }
-            self.pause(looks).await;
-            looks = looks.saturating_add(1);
+            self.backoff(polls).await;
+            polls = polls.saturating_add(1);
         }
     }
 
     /// Calls [`resolve`](Self::resolve) for a writer, and queues the release of the lock for the next command to the lock's partition.
-    pub(super) async fn clear(&self, held: HeldKey, deadline: Time) -> Result<Fate, Error> {
-        let fate = self.resolve(&held, deadline).await?;
-        if let Fate::Committed(time) = fate {
+    pub(super) async fn clear(&self, held: HeldKey, deadline: Time) -> Result<LockOutcome, Error> {
+        let outcome = self.resolve(&held, deadline).await?;
+        if let LockOutcome::Committed(time) = outcome {
             self.finish_for(held, time);
         }
-        Ok(fate)
+        Ok(outcome)
     }
 }

@@ -26,12 +26,13 @@ use crate::route::{Freshness, Route};
 use crate::time::{sleep_until, within};
 
 /// Upper bound of the first backoff. The bound doubles with each retry, up to [`BACKOFF_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(128);
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(128);
 
 /// One list for each partition, sorted by group.
 type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
 
+/// The driver of one host's transactions and reads, shared with its flush task and sweeper.
 pub(crate) struct Coordinator {
     route: Box<dyn Route>,
     clock: Arc<dyn Clock>,
@@ -57,8 +58,8 @@ impl Coordinator {
         self.clock.now() + self.config.request_deadline
     }
 
-    pub(crate) fn name(&self, home: Bytes) -> TransactionName {
-        TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), home }
+    pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
+        TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), primary }
     }
 
     fn group_of(&self, key: &[u8]) -> Result<GroupId, Error> {
@@ -87,36 +88,39 @@ impl Coordinator {
     async fn send(&self, step: Step, deadline: Time) -> Result<Reply, RouteError> {
         let key = step.keys().next().filter(|_| !self.outbox.is_empty());
         let group = key.and_then(|key| self.route.group_of(key));
-        let errands = group.map(|group| self.outbox.take(group)).unwrap_or_default();
-        self.send_with(errands, step, deadline).await
+        let batch = group.map(|group| self.outbox.take(group)).unwrap_or_default();
+        self.send_with(batch, step, deadline).await
     }
 
     async fn send_with(
         &self,
-        errands: outbox::Errands,
+        batch: outbox::ResolutionBatch,
         step: Step,
         deadline: Time,
     ) -> Result<Reply, RouteError> {
-        let command =
-            Command { limits: self.limits_for(&step, &errands.chores), chores: errands.chores, step };
+        let command = Command {
+            limits: self.limits_for(&step, &batch.resolutions),
+            resolutions: batch.resolutions,
+            step,
+        };
         let late = || RouteError::OutcomeUnknown { reason: "it did not answer in time".into() };
         let reply = within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(late)??;
-        errands.settlements.iter().for_each(|settlement| self.count_finished(settlement));
+        batch.settlements.iter().for_each(|settlement| self.count_finished(settlement));
         match &reply {
-            Reply::Prepared(time) => self.hear(*time),
-            Reply::Decided(verdict) => self.hear_verdict(verdict),
+            Reply::Prepared(time) => self.observe_time(*time),
+            Reply::Decided(verdict) => self.observe_verdict(verdict),
             _ => {}
         }
         Ok(reply)
     }
 
-    fn hear_verdict(&self, verdict: &Verdict) {
+    fn observe_verdict(&self, verdict: &Verdict) {
         if mutated("coordinator/own-commit-unheard") {
             return;
         }
         match verdict {
-            Verdict::Committed(commit) => self.hear(commit.time),
-            Verdict::Forgotten { floor } => self.hear(*floor),
+            Verdict::Committed(commit) => self.observe_time(commit.time),
+            Verdict::Forgotten { floor } => self.observe_time(*floor),
             Verdict::Aborted | Verdict::Withdrawn => {}
         }
     }
@@ -127,18 +131,18 @@ impl Coordinator {
             .ok_or_else(|| Error::unavailable("it did not answer in time"))?
             .map_err(Error::of_route)?;
         match &answer {
-            Answer::Rows { closed, .. } => self.hear(*closed),
-            Answer::Verdict(Some(verdict)) => self.hear_verdict(verdict),
+            Answer::Rows { closed, .. } => self.observe_time(*closed),
+            Answer::Verdict(Some(verdict)) => self.observe_verdict(verdict),
             _ => {}
         }
         Ok(answer)
     }
 
     /// Sleeps for an exponential backoff. Jitter separates competing transactions.
-    async fn pause(&self, tries: u32) {
-        let longest = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(tries)).min(PAUSE_MAX);
-        let pause = locked(&self.prng).between(longest / 2, longest);
-        sleep_until(&*self.clock, self.clock.now() + pause).await;
+    async fn backoff(&self, tries: u32) {
+        let longest = BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(tries)).min(BACKOFF_MAX);
+        let backoff = locked(&self.prng).between(longest / 2, longest);
+        sleep_until(&*self.clock, self.clock.now() + backoff).await;
     }
 
     /// Backs off and returns `Ok` if the request should be retried. Returns `error` if it is permanent or the deadline has passed.
@@ -149,7 +153,7 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<(), Error> {
         if let Error::ClockAhead(refused) = error
-            && self.appeal(refused, deadline).await
+            && self.should_retry_rejected_time(refused, deadline).await
         {
             return Ok(());
         }
@@ -157,15 +161,15 @@ impl Coordinator {
             return Err(error);
         }
         // The first retry is immediate: the usual cause is a stale replica or map, which the failed attempt has refreshed.
-        if let Some(paused) = tries.checked_sub(1) {
-            self.pause(paused).await;
+        if let Some(retries) = tries.checked_sub(1) {
+            self.backoff(retries).await;
         }
         *tries = tries.saturating_add(1);
         if self.clock.now() < deadline { Ok(()) } else { Err(error) }
     }
 
     /// Retries `work` after transient errors, until the deadline.
-    async fn persist<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
+    async fn retry<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_api::Time;
 use futures::future::try_join_all;
 
-use crate::coordinator::lock_resolution::Fate;
+use crate::coordinator::lock_resolution::LockOutcome;
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
 use crate::mutation::mutated;
@@ -33,10 +33,10 @@ impl Coordinator {
             let Row { key, version, intent } = rows.pop().ok_or_else(Error::unexpected)?;
             let Some((holder, write)) = intent else { return Ok(version) };
             match self.clear(HeldKey { key, holder }, deadline).await? {
-                Fate::Committed(time) => return Ok(Version::written(write, time)),
-                Fate::Aborted => return Ok(version),
-                Fate::Gone(_) if self.clock.now() >= deadline => return Err(Error::Conflict),
-                Fate::Gone(needed) => freshness = freshness.max(needed),
+                LockOutcome::Committed(time) => return Ok(Version::written(write, time)),
+                LockOutcome::Aborted => return Ok(version),
+                LockOutcome::Gone(_) if self.clock.now() >= deadline => return Err(Error::Conflict),
+                LockOutcome::Gone(needed) => freshness = freshness.max(needed),
             }
         }
     }
@@ -61,7 +61,7 @@ impl Coordinator {
 
     /// Reads `keys` at a timestamp that includes every commit to them that was acknowledged before this call.
     pub(crate) async fn read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
-        let view = self.persist(deadline, || self.try_read(keys, deadline)).await?;
+        let view = self.retry(deadline, || self.try_read(keys, deadline)).await?;
         if mutated("coordinator/reader-does-not-wait") {
             return Ok(view);
         }
@@ -125,7 +125,7 @@ impl Coordinator {
         keys: &[Bytes],
         deadline: Time,
     ) -> Result<View, Error> {
-        self.persist(deadline, || self.try_read_at(moment, keys, deadline)).await
+        self.retry(deadline, || self.try_read_at(moment, keys, deadline)).await
     }
 
     async fn try_read_at(&self, moment: HybridTime, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
@@ -195,9 +195,9 @@ impl Coordinator {
         let Some((holder, write)) = intent else { return Ok((key, Ok(version))) };
         let held = HeldKey { key, holder };
         let version = match self.resolve(&held, deadline).await? {
-            Fate::Committed(time) if time <= moment => Ok(Version::written(write, time)),
-            Fate::Committed(_) | Fate::Aborted => Ok(version),
-            Fate::Gone(needed) => Err(needed),
+            LockOutcome::Committed(time) if time <= moment => Ok(Version::written(write, time)),
+            LockOutcome::Committed(_) | LockOutcome::Aborted => Ok(version),
+            LockOutcome::Gone(needed) => Err(needed),
         };
         Ok((held.key, version))
     }

@@ -21,12 +21,12 @@ use crate::route::Freshness;
 use crate::time::{millis, sleep_until};
 
 /// Maximum number of concurrent abort requests to one primary.
-const QUESTIONS_MAX: usize = 128;
+const ABORTS_MAX: usize = 128;
 
 /// Key of a background job that may block for long. At most one job per key is in flight.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Job {
-    BreakLocks { home: GroupId },
+    BreakLocks { primary: GroupId },
     Collect(Bytes),
     AskLogTime,
 }
@@ -34,16 +34,16 @@ enum Job {
 #[derive(Default)]
 struct Jobs {
     tasks: JoinSet<()>,
-    under_way: BTreeMap<Job, AbortHandle>,
+    in_flight: BTreeMap<Job, AbortHandle>,
 }
 
 impl Jobs {
     fn start(&mut self, job: Job, work: impl Future<Output = ()> + Send + 'static) {
-        self.under_way.entry(job).or_insert_with(|| self.tasks.spawn(work));
+        self.in_flight.entry(job).or_insert_with(|| self.tasks.spawn(work));
     }
 
     fn forget_finished(&mut self) {
-        self.under_way.retain(|_, task| !task.is_finished());
+        self.in_flight.retain(|_, task| !task.is_finished());
         while self.tasks.try_join_next().is_some() {}
     }
 }
@@ -92,8 +92,8 @@ impl Coordinator {
             }
             stuck.extend(locks.into_iter().filter(|held| suspects.contains(&held.holder)));
         }
-        for (home, locks) in self.by_group(stuck, |held| &held.holder.name.home).unwrap_or_default() {
-            jobs.start(Job::BreakLocks { home }, self.clone().break_locks(locks));
+        for (primary, locks) in self.by_group(stuck, |held| &held.holder.name.primary).unwrap_or_default() {
+            jobs.start(Job::BreakLocks { primary }, self.clone().break_locks(locks));
         }
         seen
     }
@@ -116,7 +116,7 @@ impl Coordinator {
 
     /// Resolves locks whose holders have the same primary. A later round retries the failures.
     async fn break_locks(self: Arc<Self>, locks: Vec<HeldKey>) {
-        for locks in locks.chunks(QUESTIONS_MAX) {
+        for locks in locks.chunks(ABORTS_MAX) {
             let deadline = self.deadline();
             let broken = join_all(locks.iter().map(|held| self.break_lock(held.clone(), deadline))).await;
             if broken.iter().all(Result::is_err) {

@@ -12,27 +12,28 @@ use consensus_api::{LogTime, Time};
 use crate::coordinator::{Coordinator, locked};
 use crate::error::Error;
 use crate::mutation::mutated;
-use crate::protocol::{Chore, Limits, Reply, Step};
+use crate::protocol::{Limits, Reply, Resolution, Step};
 use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, millis, sleep_until, within};
 
 /// Lag behind a majority's wall clocks, in milliseconds, from which log time jumps to them at once.
 const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
 /// Time within which the members of a partition compare their clocks. They do so every 20 heartbeats.
 const COMPARED_WITHIN: Duration = Duration::from_secs(3);
-const COMPARISON_PAUSE: Duration = Duration::from_millis(250);
+const COMPARISON_BACKOFF: Duration = Duration::from_millis(250);
 /// Key of the partition that is asked for its log time. A host returns to its wall clock once that partition has caught up.
-const WITNESS: Bytes = Bytes::new();
+const REFERENCE_KEY: Bytes = Bytes::new();
 
+/// The clock state of a coordinator.
 pub(super) struct Timing {
     /// The highest timestamp that a partition has accepted. Excludes the local wall clock, so correcting that clock takes effect at once.
-    heard: HybridClock,
+    observed: HybridClock,
     /// A time that partitions accept (log time, or the wall clock before a step), and the monotonic time of that reading.
     anchor: (LogTime, Time),
 }
 
 impl Timing {
     pub(super) fn new(wall: LogTime, now: Time) -> Self {
-        Self { heard: HybridClock::default(), anchor: (wall, now) }
+        Self { observed: HybridClock::default(), anchor: (wall, now) }
     }
 }
 
@@ -42,24 +43,24 @@ impl Coordinator {
         let mut timing = locked(&self.timing);
         // With the clock-bound wait, a timestamp far in the future would block every commit that it is propagated to.
         let mut is_harmful =
-            self.config.clock_bound_wait && self.is_too_far(timing.heard.last().wall(), wall);
+            self.config.clock_bound_wait && self.is_too_far(timing.observed.last().wall(), wall);
         is_harmful &= !mutated("timing/future-passed-on");
         if is_harmful && let Ok(Some(latest)) = self.latest() {
-            timing.heard = HybridClock::default();
-            timing.heard.advance(latest);
+            timing.observed = HybridClock::default();
+            timing.observed.advance(latest);
         }
-        timing.heard.peek(self.instead_of(wall, &timing).unwrap_or(wall))
+        timing.observed.peek(self.substitute_for(wall, &timing).unwrap_or(wall))
     }
 
     /// Returns the wall clock, or its substitute after a step.
     pub(super) fn wall(&self) -> LogTime {
         let wall = self.clock.wall();
-        self.instead_of(wall, &locked(&self.timing)).unwrap_or(wall)
+        self.substitute_for(wall, &locked(&self.timing)).unwrap_or(wall)
     }
 
     /// Returns a substitute for the wall clock while log time may still be catching up with a step. Always `None` with the clock-bound
     /// wait, which needs the true time.
-    fn instead_of(&self, wall: LogTime, timing: &Timing) -> Option<LogTime> {
+    fn substitute_for(&self, wall: LogTime, timing: &Timing) -> Option<LogTime> {
         if mutated("timing/step-followed") {
             return None;
         }
@@ -80,7 +81,7 @@ impl Coordinator {
     pub(super) fn check_wall(&self) -> bool {
         let mut timing = locked(&self.timing);
         let (wall, now) = (self.clock.wall(), self.clock.now());
-        let is_stepped = self.instead_of(wall, &timing).is_some();
+        let is_stepped = self.substitute_for(wall, &timing).is_some();
         if !is_stepped {
             timing.anchor = (wall, now);
         }
@@ -89,25 +90,26 @@ impl Coordinator {
 
     /// Sets the anchor to log time, by proposing to close `HybridTime::MAX`: the rejection contains the log time.
     pub(super) async fn ask_log_time(&self) {
-        let step = Step::Close { key: WITNESS, moment: HybridTime::MAX };
+        let step = Step::Close { key: REFERENCE_KEY, moment: HybridTime::MAX };
         if let Ok(Reply::ClockAhead(refused)) = self.send(step, self.deadline()).await {
             locked(&self.timing).anchor = (refused.clock(), self.clock.now());
         }
     }
 
-    pub(super) fn hear(&self, time: HybridTime) {
-        locked(&self.timing).heard.advance(time);
+    /// Advances the coordinator's clock to a timestamp that a partition has accepted.
+    pub(super) fn observe_time(&self, time: HybridTime) {
+        locked(&self.timing).observed.advance(time);
     }
 
     /// Returns the limits for a command. A timestamp that one partition has accepted is exempt from `clock_ahead_max` in the others: a
     /// majority has confirmed it, and anything after a commit there needs a later timestamp. There is no exemption with the clock-bound
     /// wait, which would have to wait for such a timestamp.
-    pub(super) fn limits_for(&self, step: &Step, chores: &[Chore]) -> Limits {
+    pub(super) fn limits_for(&self, step: &Step, resolutions: &[Resolution]) -> Limits {
         let mut limits = self.config.limits();
-        let latest = chores.iter().map(Chore::time).fold(step.time(), HybridTime::max);
-        let mut is_vouched_for = !self.config.clock_bound_wait && latest <= locked(&self.timing).heard.last();
-        is_vouched_for &= !mutated("timing/accepted-time-refused");
-        if is_vouched_for {
+        let latest = resolutions.iter().map(Resolution::time).fold(step.time(), HybridTime::max);
+        let mut is_accepted = !self.config.clock_bound_wait && latest <= locked(&self.timing).observed.last();
+        is_accepted &= !mutated("timing/accepted-time-refused");
+        if is_accepted {
             limits.clock_ahead_max_ms = u64::MAX;
         }
         limits
@@ -120,7 +122,7 @@ impl Coordinator {
         if self.is_too_far(self.clock.wall(), refused.clock()) {
             timing.anchor = (refused.clock(), self.clock.now());
         }
-        if refused.time <= timing.heard.last() {
+        if refused.time <= timing.observed.last() {
             Error::unavailable(refused)
         } else {
             Error::ClockAhead(refused)
@@ -128,27 +130,28 @@ impl Coordinator {
     }
 
     /// Returns true if a request should be retried after a partition rejected a timestamp from this host's wall clock.
-    pub(super) async fn appeal(&self, refused: ClockAhead, deadline: Time) -> bool {
+    pub(super) async fn should_retry_rejected_time(&self, refused: ClockAhead, deadline: Time) -> bool {
         if self.is_too_far(refused.time.wall(), self.clock.wall()) {
             false
         } else if millis(refused.by) < LOG_LAG_MS_MAX {
-            self.ask_witness(refused.time, deadline).await
+            self.ask_reference_partition(refused.time, deadline).await
         } else {
             self.await_comparison(deadline).await
         }
     }
 
     /// Returns true if the partition of `REFERENCE_KEY` accepts `moment`. Each log catches up with a clock step independently.
-    async fn ask_witness(&self, moment: HybridTime, deadline: Time) -> bool {
+    async fn ask_reference_partition(&self, moment: HybridTime, deadline: Time) -> bool {
         if mutated("timing/no-witness") {
             return false;
         }
         if self.config.clock_bound_wait {
             return false;
         }
-        let is_accepted = self.send(Step::Close { key: WITNESS, moment }, deadline).await == Ok(Reply::Done);
+        let is_accepted =
+            self.send(Step::Close { key: REFERENCE_KEY, moment }, deadline).await == Ok(Reply::Done);
         if is_accepted {
-            self.hear(moment);
+            self.observe_time(moment);
         }
         is_accepted
     }
@@ -156,7 +159,7 @@ impl Coordinator {
     /// Sleeps and returns true if the members may not have compared their clocks yet. After the comparison, log time follows a step of
     /// `LOG_LAG_MS_MAX` or more at once.
     async fn await_comparison(&self, deadline: Time) -> bool {
-        let again = self.clock.now() + COMPARISON_PAUSE;
+        let again = self.clock.now() + COMPARISON_BACKOFF;
         let spent = self.config.request_deadline.saturating_sub(deadline.since(again));
         let mut is_worth_it = spent < COMPARED_WITHIN.min(self.config.request_deadline);
         is_worth_it &= !mutated("timing/comparison-not-awaited");

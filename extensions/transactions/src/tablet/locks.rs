@@ -42,7 +42,7 @@ impl Locks {
     }
 
     /// Returns a lock of another attempt that conflicts with `access`.
-    pub(super) fn obstacle(&self, attempt: &Attempt, access: &Access) -> Option<HeldKey> {
+    pub(super) fn conflicting_lock(&self, attempt: &Attempt, access: &Access) -> Option<HeldKey> {
         let locks = self.of(&access.key);
         let needs_all = access.write.is_some() || locks.len() >= READERS_MAX;
         let lock =

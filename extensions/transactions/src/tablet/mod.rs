@@ -21,7 +21,7 @@ use self::versions::Versions;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Chore, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Row, Step,
+    Access, Answer, Command, Commit, LEFTOVERS_MAX, Leftovers, Limits, Query, Reply, Resolution, Row, Step,
     TRANSACTION_BYTES_MAX, Verdict,
 };
 use crate::time::{HybridClock, HybridTime};
@@ -75,7 +75,7 @@ impl Tablet {
             if mutated("tablet/blind-write-ignores-locks") {
                 let Some(_) = access.read else { continue };
             }
-            if let Some(held) = self.locks.obstacle(attempt, access) {
+            if let Some(held) = self.locks.conflicting_lock(attempt, access) {
                 return Err(Reply::Conflict(Some(held)));
             }
             let newest = || self.versions.at(&access.key, HybridTime::MAX).time;
@@ -206,16 +206,16 @@ impl StateMachine for Tablet {
     fn apply(&mut self, at: ApplyContext, command: Command) -> Reply {
         self.now_ms = self.now_ms.max(at.time.0);
         let mut count = command.keys().count() * COLLECTED_PER_KEY;
-        let Command { limits, chores, step } = command;
+        let Command { limits, resolutions, step } = command;
         if matches!(step, Step::Collect(_)) {
             count = count.max(COLLECTED_MAX);
         }
         self.versions.collect(self.now_ms, limits, count);
         self.outcomes.collect(self.now_ms, limits, count);
-        for chore in chores {
-            match chore {
-                Chore::Finish { attempt, committed, .. } => self.finish(attempt, committed, limits),
-                Chore::Settle(name) => self.outcomes.settle(name, self.now_ms),
+        for resolution in resolutions {
+            match resolution {
+                Resolution::Finish { attempt, committed, .. } => self.finish(attempt, committed, limits),
+                Resolution::Settle(name) => self.outcomes.settle(name, self.now_ms),
             }
         }
         self.step(step, limits).unwrap_or_else(|refusal| refusal)

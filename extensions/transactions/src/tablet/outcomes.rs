@@ -36,7 +36,7 @@ pub(super) struct Outcomes {
 }
 
 fn bytes_of(name: &TransactionName, commit: Option<&Commit>) -> u64 {
-    RECORD_BYTES + (name.home.len() + commit.map_or(0, |commit| commit.answer.len())) as u64
+    RECORD_BYTES + (name.primary.len() + commit.map_or(0, |commit| commit.answer.len())) as u64
 }
 
 impl Outcomes {
@@ -134,8 +134,8 @@ impl Outcomes {
 
     /// Moves the decisions whose primary key is at or above `at`. Both halves keep `ended`, because either may receive a late command.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let unsettled = ord_map::take_where(&mut self.unsettled, |name| *name.home >= *at);
-        let settled = ord_map::take_where(&mut self.settled, |name| *name.home >= *at);
+        let unsettled = ord_map::take_where(&mut self.unsettled, |name| *name.primary >= *at);
+        let settled = ord_map::take_where(&mut self.settled, |name| *name.primary >= *at);
         let moved: u64 = settled.iter().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
         let shared: u64 = self.ended.iter().map(|(attempt, _)| bytes_of(&attempt.name, None)).sum();
         self.bytes = self.bytes.saturating_sub(moved);

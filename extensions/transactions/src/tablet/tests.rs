@@ -10,7 +10,7 @@ use testkit::Random;
 use super::Tablet;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Chore, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Row, Step,
+    Access, Answer, Command, HeldKey, Keys, Leftovers, Limits, Query, Reply, Resolution, Row, Step,
     TRANSACTION_BYTES_MAX, Verdict, Write,
 };
 use crate::time::HybridTime;
@@ -70,17 +70,17 @@ impl Log {
         Self { tablet: Tablet::default(), now: NOON, limits: LIMITS, names: 0 }
     }
 
-    fn attempt(&mut self, home: &str) -> Attempt {
+    fn attempt(&mut self, primary: &str) -> Attempt {
         self.names += 1;
         Attempt {
-            name: TransactionName { born: at(self.now), nonce: self.names, home: bytes(home) },
+            name: TransactionName { born: at(self.now), nonce: self.names, primary: bytes(primary) },
             number: 1,
         }
     }
 
-    fn apply(&mut self, chores: Vec<Chore>, step: Step) -> Reply {
+    fn apply(&mut self, resolutions: Vec<Resolution>, step: Step) -> Reply {
         let context = ApplyContext { index: Index(1), offset: 0, time: LogTime(self.now) };
-        self.tablet.apply(context, Command { limits: self.limits, chores, step })
+        self.tablet.apply(context, Command { limits: self.limits, resolutions, step })
     }
 
     fn step(&mut self, step: Step) -> Reply {
@@ -112,7 +112,7 @@ impl Log {
     }
 
     fn finish(&mut self, attempt: &Attempt, committed: Option<HybridTime>) {
-        let finish = Chore::Finish { attempt: attempt.clone(), keys: Keys::new(), committed };
+        let finish = Resolution::Finish { attempt: attempt.clone(), keys: Keys::new(), committed };
         self.apply(vec![finish], Step::Collect(Bytes::new()));
     }
 
@@ -129,7 +129,7 @@ impl Log {
 }
 
 #[test]
-fn a_key_is_read_as_it_was_and_never_as_its_neighbour() {
+fn read_at_timestamp_returns_version_of_own_key() {
     let mut log = Log::new();
     let first = log.write(&[put("a", "1")]);
     let second = log.write(&[put("a", "2"), put("b", "2")]);
@@ -141,7 +141,7 @@ fn a_key_is_read_as_it_was_and_never_as_its_neighbour() {
 }
 
 #[test]
-pub(crate) fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_and_split() {
+pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
     const KEYS: [&str; 5] = ["", "a", "a\0", "b", "c"];
     for seed in 0..20 {
         let (mut log, mut random) = (Log::new(), Random::new(seed));
@@ -174,7 +174,7 @@ pub(crate) fn every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is
 }
 
 #[test]
-fn a_moment_is_read_only_once_it_is_closed_and_then_nothing_is_written_at_it() {
+fn close_timestamp_allows_reads_and_forbids_writes() {
     let (mut log, moment) = (Log::new(), at(NOON + 5_000));
     assert_eq!(log.row("a", Some(moment)), Err(Answer::Open));
     assert_eq!(log.step(Step::Close { key: bytes("a"), moment }), Reply::Done);
@@ -184,10 +184,10 @@ fn a_moment_is_read_only_once_it_is_closed_and_then_nothing_is_written_at_it() {
 }
 
 #[test]
-pub(crate) fn readers_share_a_lock_and_a_writer_has_it_alone() {
+pub(crate) fn lock_is_shared_by_readers_and_exclusive_for_writer() {
     let mut log = Log::new();
     let version = log.write(&[put("a", "1")]);
-    let [one, two, writer] = ["x", "y", "z"].map(|home| log.attempt(home));
+    let [one, two, writer] = ["x", "y", "z"].map(|primary| log.attempt(primary));
     assert_eq!(log.prepare(&one, &[read("a", HybridTime::ZERO)]), Reply::Conflict(None));
     assert!(matches!(log.prepare(&one, &[read("a", version)]), Reply::Prepared(_)));
     assert!(matches!(log.prepare(&two, &[read("a", version)]), Reply::Prepared(_)));
@@ -205,9 +205,9 @@ pub(crate) fn readers_share_a_lock_and_a_writer_has_it_alone() {
 }
 
 #[test]
-fn the_first_decision_stands() {
+fn first_decision_is_final() {
     let mut log = Log::new();
-    let [won, lost, refused, withdrawn] = ["a"; 4].map(|home| log.attempt(home));
+    let [won, lost, refused, withdrawn] = ["a"; 4].map(|primary| log.attempt(primary));
     let commit = log.commit(&won, &[put("a", "won")], &[]);
     assert_eq!(log.step(Step::Abort(won.clone())), commit);
     assert_eq!(log.step(Step::Withdraw(won.name.clone())), commit);
@@ -225,7 +225,7 @@ fn the_first_decision_stands() {
 
 /// Reproduces tikv#921.
 #[test]
-fn a_prepare_that_comes_after_its_transaction_was_aborted_locks_nothing() {
+fn prepare_after_abort_locks_nothing() {
     let mut log = Log::new();
     let attempt = log.attempt("elsewhere");
     log.finish(&attempt, None);
@@ -242,7 +242,7 @@ fn a_prepare_that_comes_after_its_transaction_was_aborted_locks_nothing() {
 }
 
 #[test]
-fn a_prepare_and_a_finish_that_come_twice_write_once() {
+fn duplicate_prepare_and_finish_write_once() {
     let mut log = Log::new();
     let attempt = log.attempt("elsewhere");
     log.prepare(&attempt, &[put("a", "1")]);
@@ -256,7 +256,7 @@ fn a_prepare_and_a_finish_that_come_twice_write_once() {
 }
 
 #[test]
-fn a_commit_is_remembered_until_it_is_settled_however_long_that_takes() {
+fn unsettled_commit_never_expires() {
     let mut log = Log::new();
     let attempt = log.attempt("z");
     let commit = log.commit(&attempt, &[], &["far"]);
@@ -264,14 +264,17 @@ fn a_commit_is_remembered_until_it_is_settled_however_long_that_takes() {
     log.pass(YEAR_MS);
     assert_eq!(log.step(Step::Abort(attempt.clone())), commit);
     assert_eq!(log.tablet.leftovers(None).unsettled[0].keys[..], [bytes("far")]);
-    assert_eq!(log.apply(vec![Chore::Settle(attempt.name.clone())], Step::Abort(attempt.clone())), commit);
+    assert_eq!(
+        log.apply(vec![Resolution::Settle(attempt.name.clone())], Step::Abort(attempt.clone())),
+        commit
+    );
     log.pass(LIMITS.outcome_ms);
     assert!(matches!(log.commit(&attempt, &[], &[]), Reply::Decided(Verdict::Forgotten { .. })));
     assert_eq!(log.tablet.leftovers(None), Leftovers::default());
 }
 
 #[test]
-fn an_outcome_that_makes_room_for_others_takes_its_name_along() {
+fn evicted_outcome_expires_its_name() {
     let mut log = Log::new();
     log.limits.outcome_bytes_max = 1000;
     let first = log.attempt("a");
@@ -288,7 +291,7 @@ fn an_outcome_that_makes_room_for_others_takes_its_name_along() {
 }
 
 #[test]
-fn large_values_and_answers_after_many_small_ones_stay_within_the_limits() {
+fn large_records_after_small_records_stay_within_limits() {
     let (mut log, limit) = (Log::new(), 1 << 20);
     (log.limits.history_bytes_max, log.limits.outcome_bytes_max) = (limit, limit);
     for _ in 0..8_000 {
@@ -307,7 +310,7 @@ fn large_values_and_answers_after_many_small_ones_stay_within_the_limits() {
 }
 
 #[test]
-fn locks_go_with_their_keys_when_the_tablet_splits() {
+fn split_moves_locks_with_their_keys() {
     let mut log = Log::new();
     let attempt = log.attempt("elsewhere");
     let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1"), put("m", "2")]) else { panic!() };
@@ -320,11 +323,12 @@ fn locks_go_with_their_keys_when_the_tablet_splits() {
 }
 
 #[test]
-fn no_command_from_next_year_changes_anything() {
+fn command_from_next_year_changes_nothing() {
     let mut log = Log::new();
     log.write(&[put("a", "1")]);
     let (before, moment) = (log.tablet.clone(), at(NOON + YEAR_MS));
-    let attempt = Attempt { name: TransactionName { born: moment, nonce: 0, home: bytes("a") }, number: 1 };
+    let attempt =
+        Attempt { name: TransactionName { born: moment, nonce: 0, primary: bytes("a") }, number: 1 };
     let replies = [
         log.prepare(&attempt, &[put("a", "2")]),
         log.commit(&attempt, &[put("a", "2")], &[]),
@@ -338,7 +342,7 @@ fn no_command_from_next_year_changes_anything() {
 }
 
 #[test]
-fn new_names_are_good_after_the_logs_own_time_has_jumped() {
+fn new_name_after_log_time_jump_is_accepted() {
     let mut log = Log::new();
     let old = log.attempt("a");
     log.commit(&old, &[put("a", "1")], &[]);
@@ -349,7 +353,7 @@ fn new_names_are_good_after_the_logs_own_time_has_jumped() {
 }
 
 #[test]
-fn it_leaves_its_nodes_task_for_many_keys_and_not_for_the_default_history() {
+fn may_block_is_true_for_many_keys_but_not_for_default_history() {
     let mut log = Log::new();
     let large = [put("hot", &"v".repeat(256 << 10))];
     for (limits, may_block) in [(LIMITS, true), (crate::TableConfig::default().limits(), false)] {
@@ -362,16 +366,16 @@ fn it_leaves_its_nodes_task_for_many_keys_and_not_for_the_default_history() {
 }
 
 /// Returns a tablet with data in every part of its state, and a command of each kind.
-fn specimen() -> (Log, Vec<Command>) {
+fn sample_state() -> (Log, Vec<Command>) {
     let mut log = Log::new();
-    let [held, decided, next] = ["x", "a", "b"].map(|home| log.attempt(home));
+    let [held, decided, next] = ["x", "a", "b"].map(|primary| log.attempt(primary));
     log.write(&[put("a", "1")]);
     log.write(&[delete("a")]);
     log.prepare(&held, &[put("b", "2"), read("c", HybridTime::ZERO)]);
     let time = committed(log.commit(&decided, &[], &["far"]));
-    let chores = vec![
-        Chore::Finish { attempt: held, keys: [bytes("b")].into(), committed: Some(time) },
-        Chore::Settle(decided.name),
+    let resolutions = vec![
+        Resolution::Finish { attempt: held, keys: [bytes("b")].into(), committed: Some(time) },
+        Resolution::Settle(decided.name),
     ];
     let accesses = vec![put("a", "3"), read("b", time)];
     let steps = [
@@ -388,12 +392,12 @@ fn specimen() -> (Log, Vec<Command>) {
         Step::Close { key: bytes("a"), moment: time },
         Step::Collect(bytes("a")),
     ];
-    (log, steps.map(|step| Command { limits: LIMITS, chores: chores.clone(), step }).into())
+    (log, steps.map(|step| Command { limits: LIMITS, resolutions: resolutions.clone(), step }).into())
 }
 
 #[test]
-fn a_snapshot_restores_the_state_and_the_bytes_of_both_stay() {
-    let ((log, commands), mut written, mut restored) = (specimen(), Vec::new(), Tablet::default());
+fn snapshot_round_trips_and_encoding_matches_released_bytes() {
+    let ((log, commands), mut written, mut restored) = (sample_state(), Vec::new(), Tablet::default());
     log.tablet.snapshot().write_to(&mut written).unwrap();
     restored.restore(&mut written.as_slice()).unwrap();
     assert_eq!(restored, log.tablet);
@@ -407,21 +411,21 @@ fn a_snapshot_restores_the_state_and_the_bytes_of_both_stay() {
 }
 
 #[test]
-fn no_damaged_command_makes_it_panic() {
-    let ((mut log, commands), mut random, mut applied) = (specimen(), Random::new(1), 0);
+fn apply_damaged_command_never_panics() {
+    let ((mut log, commands), mut random, mut applied) = (sample_state(), Random::new(1), 0);
     for _ in 0..3000 {
         let mut damaged = random.pick(&commands).unwrap().clone().into_bytes().unwrap().to_vec();
         for _ in 0..random.between(1, 3) {
             let at = random.below(damaged.len() as u64) as usize;
             damaged[at] = [0, 1, 0x7f, 0xff, random.next() as u8][random.below(5) as usize];
         }
-        if let Ok(Command { limits, chores, step }) = Command::decode(damaged.into()) {
+        if let Ok(Command { limits, resolutions, step }) = Command::decode(damaged.into()) {
             log.limits = limits;
-            log.apply(chores, step);
+            log.apply(resolutions, step);
             applied += 1;
         }
         if random.one_in(50) {
-            log = specimen().0;
+            log = sample_state().0;
         }
     }
     assert!(applied > 300, "{applied}");

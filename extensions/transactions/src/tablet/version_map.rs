@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_does_what_one_map_does_and_has_the_same_bytes() {
+    fn version_map_random_operations_match_model_and_encoding() {
         let (mut map, mut model, mut prng) = (VersionMap::default(), ByKeyAndTime::new(), Prng(1));
         for step in 1_000..9_000 {
             let key = Bytes::from(vec![(prng.roll() % 3) as u8]);

@@ -7,7 +7,7 @@ use testkit::Random;
 
 use super::clients::key;
 use super::scripted::SPREAD;
-use super::world::{Ground, HOSTS, Scenario, World};
+use super::world::{Backend, HOSTS, Scenario, World};
 use crate::{HybridTime, Table};
 
 /// Writes `number` to all 3 keys. Returns a timestamp at or after the commit, or `None` on error.
@@ -19,10 +19,10 @@ async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
 }
 
 /// Runs one seed with command faults. Returns the number of views checked.
-fn overwrite_under_pranks(seed: u64) -> usize {
-    let scenario = Scenario::new(Ground::Model, seed);
+fn overwrite_under_faults(seed: u64) -> usize {
+    let scenario = Scenario::new(Backend::Model, seed);
     let (mut world, mut random) = (World::new(scenario), Random::new(seed));
-    (world.pranks().one_in, world.pranks().deaths_one_in) = (16, 12);
+    (world.command_faults().one_in, world.command_faults().crashes_one_in) = (16, 12);
     let views = Arc::new(Mutex::new(Vec::new()));
     for number in 0..150 {
         let views = views.clone();
@@ -33,7 +33,7 @@ fn overwrite_under_pranks(seed: u64) -> usize {
             views.lock().unwrap().extend(past.into_iter().chain(present));
             Some(())
         });
-        world.sim.run_for(scenario.beat() * random.below(1000) as u32 / 1000);
+        world.sim.run_for(scenario.time_unit() * random.below(1000) as u32 / 1000);
     }
     let views = views.lock().unwrap();
     for view in views.iter() {
@@ -45,6 +45,6 @@ fn overwrite_under_pranks(seed: u64) -> usize {
 
 #[test]
 pub(super) fn blind_writes_have_one_order_in_all_partitions() {
-    let views: usize = (0..8).map(overwrite_under_pranks).sum();
+    let views: usize = (0..8).map(overwrite_under_faults).sum();
     assert!(views > 400, "{views} views prove little");
 }

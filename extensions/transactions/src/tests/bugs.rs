@@ -1,75 +1,60 @@
 //! The seeded bugs, and the property or scripted test that catches each bug.
 
-use super::history::{Breach, Law};
-use super::world::{Ground, simulate};
+use super::history::{Property, Violation};
+use super::world::{Backend, simulate};
 use super::{blind_writes, clocks, lagging, scenario, scripted, sweeping};
 use crate::mutation::SEEDED;
 use crate::tablet::tests as tablet;
 
 /// A bug, the property that it violates, and the first seed to try. Any change to the code may move the failing seed.
-type Bug = (&'static str, Law, u64);
+type Bug = (&'static str, Property, u64);
 
 const ON_THE_MODEL: [Bug; 19] = [
-    ("coordinator/no-clock-bound-wait", Law::Fresh, 1),
-    ("coordinator/nobody-sweeps", Law::Recovers, 0),
-    ("coordinator/own-commit-unheard", Law::Moments, 0),
-    ("coordinator/reader-does-not-wait", Law::RealTime, 17),
-    ("coordinator/silence-taken-for-abort", Law::Atomic, 4),
-    ("coordinator/undecided-taken-for-aborted", Law::Atomic, 0),
-    ("split/decisions-lost", Law::Atomic, 5),
-    ("split/locks-lost", Law::Atomic, 8),
-    ("table/name-ignored", Law::Once, 0),
-    ("table/refusal-unconfirmed", Law::Serializable, 11),
-    ("tablet/abort-unrecorded", Law::Once, 2),
-    ("tablet/commit-aborted", Law::Once, 2),
-    ("tablet/intent-hidden", Law::Serializable, 0),
-    ("tablet/open-moment-read", Law::Serializable, 0),
-    ("tablet/reads-not-locked", Law::Serializable, 18),
-    ("tablet/reads-unchecked", Law::Atomic, 0),
-    ("versions/deleted-value-returns", Law::Once, 0),
-    ("versions/deletion-ignored", Law::Once, 0),
-    ("versions/horizon-stays", Law::Serializable, 0),
+    ("coordinator/no-clock-bound-wait", Property::Fresh, 1),
+    ("coordinator/nobody-sweeps", Property::Recovers, 0),
+    ("coordinator/own-commit-unheard", Property::Moments, 0),
+    ("coordinator/reader-does-not-wait", Property::RealTime, 17),
+    ("coordinator/silence-taken-for-abort", Property::Atomic, 4),
+    ("coordinator/undecided-taken-for-aborted", Property::Atomic, 0),
+    ("split/decisions-lost", Property::Atomic, 5),
+    ("split/locks-lost", Property::Atomic, 8),
+    ("table/name-ignored", Property::Once, 0),
+    ("table/refusal-unconfirmed", Property::Serializable, 11),
+    ("tablet/abort-unrecorded", Property::Once, 2),
+    ("tablet/commit-aborted", Property::Once, 2),
+    ("tablet/intent-hidden", Property::Serializable, 0),
+    ("tablet/open-moment-read", Property::Serializable, 0),
+    ("tablet/reads-not-locked", Property::Serializable, 18),
+    ("tablet/reads-unchecked", Property::Atomic, 0),
+    ("versions/deleted-value-returns", Property::Once, 0),
+    ("versions/deletion-ignored", Property::Once, 0),
+    ("versions/horizon-stays", Property::Serializable, 0),
 ];
 
 /// Bugs that random runs rarely expose, each with a test that does.
-const IN_STORIES: [(&str, fn()); 22] = [
-    (
-        "coordinator/lagging-replica-awaited",
-        lagging::a_lock_that_only_a_lagging_replica_still_has_stops_no_transaction,
-    ),
-    ("coordinator/settled-by-the-first", scripted::who_is_told_committed_finds_it_in_every_partition),
-    ("coordinator/unfinished-commit-missed", scripted::who_is_told_committed_finds_it_in_every_partition),
-    ("outcomes/floor-stays", scripted::a_name_tells_the_outcome_on_any_host_until_it_is_too_old),
-    ("outcomes/unsettled-commit-expires", scripted::who_is_told_committed_finds_it_in_every_partition),
-    ("route/split-ignored", lagging::transactions_over_both_halves_go_on_while_the_map_cannot_record_a_split),
-    ("sweeper/first-page-only", sweeping::a_dead_home_delays_only_its_own_locks),
-    ("sweeper/round-waits-for-all", sweeping::a_dead_home_delays_only_its_own_locks),
-    (
-        "table/excess-keeps-name",
-        scripted::a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name,
-    ),
+const IN_SCRIPTS: [(&str, fn()); 22] = [
+    ("coordinator/lagging-replica-awaited", lagging::stale_lock_on_lagging_replica_blocks_no_transaction),
+    ("coordinator/settled-by-the-first", scripted::acknowledged_commit_is_visible_in_every_partition),
+    ("coordinator/unfinished-commit-missed", scripted::acknowledged_commit_is_visible_in_every_partition),
+    ("outcomes/floor-stays", scripted::outcome_is_available_on_any_host_until_name_expires),
+    ("outcomes/unsettled-commit-expires", scripted::acknowledged_commit_is_visible_in_every_partition),
+    ("route/split-ignored", lagging::transaction_across_split_with_stalled_map_commits),
+    ("sweeper/first-page-only", sweeping::sweeper_dead_primary_delays_only_its_own_locks),
+    ("sweeper/round-waits-for-all", sweeping::sweeper_dead_primary_delays_only_its_own_locks),
+    ("table/excess-keeps-name", scripted::named_transaction_too_large_or_unencodable_withdraws_name),
     ("tablet/blind-write-ignores-locks", blind_writes::blind_writes_have_one_order_in_all_partitions),
-    ("tablet/commit-time-unheard", tablet::readers_share_a_lock_and_a_writer_has_it_alone),
-    ("tablet/late-prepare-locks", scripted::a_prepare_and_a_commit_that_come_after_the_abort_do_nothing),
-    (
-        "time/any-clock-believed",
-        scripted::a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time,
-    ),
-    ("timing/accepted-time-refused", clocks::a_partition_whose_majority_has_jumped_stops_no_host),
-    (
-        "timing/comparison-not-awaited",
-        clocks::transactions_go_on_after_all_clocks_were_stepped_by_a_week_also_with_the_wait,
-    ),
-    ("timing/future-closed", clocks::with_the_wait_a_reader_of_the_future_waits_and_no_writer_does),
-    ("timing/future-closed", clocks::with_the_wait_a_name_from_the_future_delays_only_its_own_caller),
-    ("timing/future-passed-on", clocks::with_the_wait_a_partition_in_the_future_delays_no_other),
-    ("timing/future-written-to", clocks::with_the_wait_a_partition_in_the_future_delays_no_other),
-    ("timing/no-witness", clocks::a_partition_whose_log_time_lags_takes_the_time_of_one_that_has_caught_up),
-    ("timing/step-followed", clocks::transactions_go_on_after_all_clocks_were_stepped_forward),
-    (
-        "versions/deletion-leaves-horizon",
-        tablet::every_moment_reads_as_in_the_naive_model_or_is_refused_whatever_is_collected_and_split,
-    ),
+    ("tablet/commit-time-unheard", tablet::lock_is_shared_by_readers_and_exclusive_for_writer),
+    ("tablet/late-prepare-locks", scripted::prepare_and_commit_after_abort_have_no_effect),
+    ("time/any-clock-believed", scripted::clock_a_year_ahead_fails_only_its_own_transactions),
+    ("timing/accepted-time-refused", clocks::majority_clock_jump_in_one_partition_blocks_no_host),
+    ("timing/comparison-not-awaited", clocks::all_clocks_stepped_by_a_week_transactions_continue),
+    ("timing/future-closed", clocks::clock_bound_wait_future_read_delays_no_writer),
+    ("timing/future-closed", clocks::clock_bound_wait_future_name_delays_only_its_caller),
+    ("timing/future-passed-on", clocks::clock_bound_wait_future_partition_delays_no_other),
+    ("timing/future-written-to", clocks::clock_bound_wait_future_partition_delays_no_other),
+    ("timing/no-witness", clocks::lagging_log_time_accepts_time_of_other_partition),
+    ("timing/step-followed", clocks::all_clocks_stepped_forward_transactions_continue),
+    ("versions/deletion-leaves-horizon", tablet::read_after_collection_and_split_matches_model_or_fails),
 ];
 
 fn with<T>(bug: &'static str, work: impl FnOnce() -> T) -> T {
@@ -79,30 +64,31 @@ fn with<T>(bug: &'static str, work: impl FnOnce() -> T) -> T {
     done
 }
 
-fn assert_caught(ground: Ground, (bug, law, first): Bug, seeds: u64) {
-    let breaks = |seed: &u64| simulate(scenario(ground, *seed)).is_err_and(|Breach(broken, _)| broken == law);
+fn assert_caught(backend: Backend, (bug, property, first): Bug, seeds: u64) {
+    let breaks =
+        |seed: &u64| simulate(scenario(backend, *seed)).is_err_and(|Violation(broken, _)| broken == property);
     let found = with(bug, || (first..first + seeds).find(breaks));
-    println!("{bug} breaks {law:?} on {ground:?} with seed {found:?}");
-    assert!(found.is_some(), "{bug} does not break {law:?} on {ground:?}");
+    println!("{bug} breaks {property:?} on {backend:?} with seed {found:?}");
+    assert!(found.is_some(), "{bug} does not break {property:?} on {backend:?}");
 }
 
 #[test]
 #[ignore = "takes long"]
-fn each_seeded_bug_breaks_its_law() {
-    ON_THE_MODEL.into_iter().for_each(|bug| assert_caught(Ground::Model, bug, 500));
+fn seeded_bugs_violate_their_properties() {
+    ON_THE_MODEL.into_iter().for_each(|bug| assert_caught(Backend::Model, bug, 500));
 }
 
 #[test]
 #[ignore = "computes for long"]
-fn seeded_bugs_break_their_laws_on_real_partitions_too() {
-    assert_caught(Ground::Raft, ("tablet/open-moment-read", Law::Serializable, 1), 100);
-    assert_caught(Ground::MultiPaxos, ("tablet/commit-aborted", Law::Once, 5), 100);
+fn seeded_bugs_on_real_partitions_violate_their_properties() {
+    assert_caught(Backend::Raft, ("tablet/open-moment-read", Property::Serializable, 1), 100);
+    assert_caught(Backend::MultiPaxos, ("tablet/commit-aborted", Property::Once, 5), 100);
 }
 
 #[test]
 #[ignore = "takes long"]
-fn each_of_the_other_bugs_spoils_its_story() {
-    for (bug, story) in IN_STORIES {
-        assert!(with(bug, || std::panic::catch_unwind(story)).is_err(), "{bug} is not noticed");
+fn seeded_bugs_fail_their_scripted_tests() {
+    for (bug, script) in IN_SCRIPTS {
+        assert!(with(bug, || std::panic::catch_unwind(script)).is_err(), "{bug} is not noticed");
     }
 }

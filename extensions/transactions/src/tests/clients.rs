@@ -8,7 +8,7 @@ use testkit::Random;
 use testkit::hosts::Process;
 
 use super::history::{Answer, History, Key, Lists, Operation};
-use super::nemesis::Fates;
+use super::nemesis::FaultState;
 use crate::{Error, HybridTime, Table, Transaction, TransactionName, View};
 
 pub(super) const KEYS: Key = 12;
@@ -30,7 +30,7 @@ pub(super) fn stored(keys: &[Key]) -> Vec<Vec<u8>> {
 
 /// State shared by the clients of all processes.
 #[derive(Default)]
-pub(super) struct Notes {
+pub(super) struct ClientState {
     pub(super) history: History,
     /// Named transactions that clients may retry.
     names: Vec<(TransactionName, Plan)>,
@@ -45,7 +45,7 @@ pub(super) struct Plan {
     pub(super) reads: Vec<Key>,
     pub(super) appends: Vec<Key>,
     /// If true, the closure returns an error when the total length of the lists that it read is odd.
-    pub(super) is_choosy: bool,
+    pub(super) fails_if_odd: bool,
     /// If true, the transaction deletes the keys that it appends to and that have an [`archive`].
     pub(super) deletes: bool,
 }
@@ -64,7 +64,7 @@ impl From<Error> for Failure {
 
 impl Plan {
     pub(super) fn appending(number: u32, appends: &[Key]) -> Self {
-        Self { number, reads: Vec::new(), appends: appends.to_vec(), is_choosy: false, deletes: false }
+        Self { number, reads: Vec::new(), appends: appends.to_vec(), fails_if_odd: false, deletes: false }
     }
 
     async fn work(&self, t: &mut Transaction) -> Result<Lists, Failure> {
@@ -84,7 +84,7 @@ impl Plan {
             }
         }
         let is_odd = read.values().map(Vec::len).sum::<usize>() % 2 == 1;
-        if self.is_choosy && is_odd { Err(Failure::Refusal(read)) } else { Ok(read) }
+        if self.fails_if_odd && is_odd { Err(Failure::Refusal(read)) } else { Ok(read) }
     }
 
     pub(super) async fn run(self, table: Table, name: Option<TransactionName>) -> Result<Lists, Failure> {
@@ -103,32 +103,32 @@ pub(super) fn lists(view: &View, keys: impl IntoIterator<Item = Key>) -> Lists {
 pub(super) struct Client {
     pub(super) table: Table,
     pub(super) process: Process,
-    pub(super) notes: Arc<Mutex<Notes>>,
-    pub(super) fates: Fates,
+    pub(super) shared_state: Arc<Mutex<ClientState>>,
+    pub(super) fault_state: FaultState,
     pub(super) random: Random,
     pub(super) pause_max: Duration,
 }
 
 impl Client {
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap()
+    fn shared_state(&self) -> MutexGuard<'_, ClientState> {
+        self.shared_state.lock().unwrap()
     }
 
     pub(super) async fn run(mut self) {
         loop {
             let pause = self.random.below(self.pause_max.as_micros() as u64);
             self.process.sleep(Duration::from_micros(pause)).await;
-            if self.fates.is_lull() {
+            if self.fault_state.are_clients_paused() {
                 continue;
             }
-            if self.notes().is_over {
+            if self.shared_state().is_over {
                 return;
             }
             // To the other hosts, a cancelled request looks like a crashed coordinator.
             let gives_up = self.random.one_in(25);
-            let patience =
+            let timeout =
                 if gives_up { Duration::from_micros(self.random.below(15_000)) } else { Duration::MAX };
-            self.process.clone().timeout(patience, self.act()).await;
+            self.process.clone().timeout(timeout, self.act()).await;
         }
     }
 
@@ -139,7 +139,7 @@ impl Client {
             6..=7 => self.read(None).await,
             _ => {
                 let place = self.random.below(40) as usize;
-                let earlier = self.notes().moments.iter().rev().nth(place).copied();
+                let earlier = self.shared_state().moments.iter().rev().nth(place).copied();
                 self.read(earlier.filter(|_| place < 25).or(Some(self.table.now()))).await;
             }
         }
@@ -154,28 +154,33 @@ impl Client {
     }
 
     fn begin(&self, began: Option<u64>, appends: Vec<Key>) -> u32 {
-        let history = &mut self.notes().history.0;
+        let history = &mut self.shared_state().history.0;
         history.push(Operation { began, appends, ..Operation::default() });
         history.len() as u32 - 1
     }
 
     fn answer(&self, number: u32, read: Lists, moment: Option<HybridTime>) {
         let answer = Answer { ended: self.process.stamp(), read, moment };
-        self.notes().history.0[number as usize].answers.push(answer);
+        self.shared_state().history.0[number as usize].answers.push(answer);
     }
 
     fn deny(&self, number: u32) {
-        self.notes().history.0[number as usize].is_denied = true;
+        self.shared_state().history.0[number as usize].is_denied = true;
     }
 
     async fn transact(&mut self) {
         let mut appends = self.some_keys(4);
         let reads = appends.split_off(self.random.between(1, appends.len() as u64) as usize);
         let number = self.begin(Some(self.process.stamp()), appends.clone());
-        let plan =
-            Plan { number, reads, appends, is_choosy: self.random.one_in(5), deletes: self.random.one_in(2) };
+        let plan = Plan {
+            number,
+            reads,
+            appends,
+            fails_if_odd: self.random.one_in(5),
+            deletes: self.random.one_in(2),
+        };
         let name = self.random.one_in(2).then(|| self.table.name(key(plan.appends[0])));
-        self.notes().names.extend(name.clone().map(|name| (name, plan.clone())));
+        self.shared_state().names.extend(name.clone().map(|name| (name, plan.clone())));
         self.attempt(plan, name).await;
     }
 
@@ -187,7 +192,9 @@ impl Client {
                 self.deny(plan.number);
                 self.answer(self.begin(Some(began), Vec::new()), read, None);
             }
-            Err(Failure::Table(Error::OutcomeUnknown { name })) => self.notes().names.push((name, plan)),
+            Err(Failure::Table(Error::OutcomeUnknown { name })) => {
+                self.shared_state().names.push((name, plan));
+            }
             Err(Failure::Table(Error::Withdrawn { .. })) => self.deny(plan.number),
             Err(Failure::Table(error @ (Error::Refused { .. } | Error::Encoding { .. }))) => {
                 panic!("{error}")
@@ -200,7 +207,7 @@ impl Client {
     /// Retries or looks up a recent transaction, which may be acknowledged, lost, or still running on another host.
     async fn ask_again(&mut self) {
         let place = self.random.below(3) as usize;
-        let Some((name, plan)) = self.notes().names.iter().rev().nth(place).cloned() else { return };
+        let Some((name, plan)) = self.shared_state().names.iter().rev().nth(place).cloned() else { return };
         if !self.random.one_in(3) {
             return self.attempt(plan, Some(name)).await;
         }
@@ -221,7 +228,7 @@ impl Client {
         };
         if let Ok(view) = view {
             self.answer(number, lists(&view, keys), Some(view.moment()));
-            self.notes().moments.push(view.moment());
+            self.shared_state().moments.push(view.moment());
         }
     }
 }

@@ -8,7 +8,7 @@ use testkit::hosts::WALL_START;
 use super::clients::{Failure, Plan, key, lists};
 use super::history::Lists;
 use super::scripted::{SECOND, SPREAD, YEAR_MS, all, append, world};
-use super::world::{BOUND, Ground, HOSTS, Scenario, World};
+use super::world::{BOUND, Backend, HOSTS, Scenario, World};
 use crate::{Error, HybridTime, TransactionName};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -23,8 +23,8 @@ fn moment_in(world: &World, time: Duration) -> HybridTime {
     HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + time).as_millis() as u64))
 }
 
-fn with_the_wait(ground: Ground) -> World {
-    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(ground, 1) });
+fn with_clock_bound_wait(backend: Backend) -> World {
+    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(backend, 1) });
     world.sim.run_for(3 * SECOND);
     world
 }
@@ -42,9 +42,9 @@ fn all_hosts_work(world: &mut World, keys: &'static [u8]) {
 }
 
 #[test]
-pub(super) fn transactions_go_on_after_all_clocks_were_stepped_forward() {
+pub(super) fn all_clocks_stepped_forward_transactions_continue() {
     const STEP_MS: i64 = 15_000;
-    let mut world = world(Ground::Raft);
+    let mut world = world(Backend::Raft);
     (1..=HOSTS).for_each(|host| world.sim.set_wall(host, STEP_MS, None));
     all_hosts_work(&mut world, &SPREAD);
 
@@ -62,8 +62,8 @@ pub(super) fn transactions_go_on_after_all_clocks_were_stepped_forward() {
 }
 
 #[test]
-pub(super) fn a_partition_whose_log_time_lags_takes_the_time_of_one_that_has_caught_up() {
-    let mut world = world(Ground::Model);
+pub(super) fn lagging_log_time_accepts_time_of_other_partition() {
+    let mut world = world(Backend::Model);
     (1..=HOSTS).for_each(|host| world.sim.set_wall(host, HOUR_MS, None));
     world.model.set_log_ahead(&key(0), HOUR_MS.cast_unsigned());
     world.sim.run_for(SECOND);
@@ -72,8 +72,9 @@ pub(super) fn a_partition_whose_log_time_lags_takes_the_time_of_one_that_has_cau
 }
 
 #[test]
-pub(super) fn transactions_go_on_after_all_clocks_were_stepped_by_a_week_also_with_the_wait() {
-    for (mut world, bound) in [(world(Ground::Raft), None), (with_the_wait(Ground::MultiPaxos), Some(BOUND))]
+pub(super) fn all_clocks_stepped_by_a_week_transactions_continue() {
+    for (mut world, bound) in
+        [(world(Backend::Raft), None), (with_clock_bound_wait(Backend::MultiPaxos), Some(BOUND))]
     {
         append(&mut world, 1, 9, &SPREAD[..1]).unwrap();
         (1..=HOSTS).for_each(|host| world.sim.set_wall(host, 7 * 24 * HOUR_MS, bound));
@@ -82,8 +83,8 @@ pub(super) fn transactions_go_on_after_all_clocks_were_stepped_by_a_week_also_wi
 }
 
 #[test]
-fn a_lone_clock_that_is_an_hour_ahead_goes_by_log_time_and_moves_nobodys() {
-    let mut world = world(Ground::Model);
+fn single_clock_an_hour_ahead_falls_back_to_log_time() {
+    let mut world = world(Backend::Model);
     world.sim.set_wall(1, HOUR_MS, None);
     all_hosts_work(&mut world, &SPREAD);
     world.sim.kill(1);
@@ -116,8 +117,8 @@ fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
 }
 
 #[test]
-pub(super) fn a_partition_whose_majority_has_jumped_stops_no_host() {
-    let mut world = world(Ground::Raft);
+pub(super) fn majority_clock_jump_in_one_partition_blocks_no_host() {
+    let mut world = world(Backend::Raft);
     let host = jump_a_majority(&mut world, None);
     world.read(host, [0]).unwrap();
     append(&mut world, host, 1, &[4]).unwrap();
@@ -139,8 +140,8 @@ pub(super) fn a_partition_whose_majority_has_jumped_stops_no_host() {
 }
 
 #[test]
-pub(super) fn with_the_wait_a_partition_in_the_future_delays_no_other() {
-    let mut world = with_the_wait(Ground::Raft);
+pub(super) fn clock_bound_wait_future_partition_delays_no_other() {
+    let mut world = with_clock_bound_wait(Backend::Raft);
     jump_a_majority(&mut world, Some(BOUND));
     for host in 1..=HOSTS {
         world.read(host, [0]).unwrap();
@@ -153,8 +154,8 @@ pub(super) fn with_the_wait_a_partition_in_the_future_delays_no_other() {
 }
 
 #[test]
-pub(super) fn with_the_wait_a_reader_of_the_future_waits_and_no_writer_does() {
-    let mut world = with_the_wait(Ground::Raft);
+pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
+    let mut world = with_clock_bound_wait(Backend::Raft);
     let moment = moment_in(&world, 3 * SECOND);
     let reader = world.sim.spawn(1, async move |app, _| app.table.read_at(moment, SPREAD.map(key)).await);
     world.sim.run_for(SECOND / 2);
@@ -172,10 +173,10 @@ pub(super) fn with_the_wait_a_reader_of_the_future_waits_and_no_writer_does() {
 }
 
 #[test]
-pub(super) fn with_the_wait_a_name_from_the_future_delays_only_its_own_caller() {
-    let mut world = with_the_wait(Ground::Model);
+pub(super) fn clock_bound_wait_future_name_delays_only_its_caller() {
+    let mut world = with_clock_bound_wait(Backend::Model);
     let name =
-        TransactionName { born: moment_in(&world, 3 * SECOND), nonce: 1, home: key(0).to_vec().into() };
+        TransactionName { born: moment_in(&world, 3 * SECOND), nonce: 1, primary: key(0).to_vec().into() };
     let asked = name.clone();
     world.sim.spawn(1, async move |app, _| app.table.outcome::<Lists>(&asked).await);
     world.sim.spawn(2, move |app, _| Plan::appending(9, &[0]).run(app.table, Some(name)));

@@ -12,23 +12,23 @@ use quorate_partitions::Error;
 use testkit::Random;
 use testkit::hosts::Process;
 
-use crate::protocol::{Answer, Chore, Command, Query, Reply, Step};
+use crate::protocol::{Answer, Command, Query, Reply, Resolution, Step};
 use crate::route::{Freshness, Route};
 
 /// A fault that is injected into one command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Prank {
+pub(super) enum CommandFault {
     /// The command is held back, and its sender gets an unknown outcome.
     Delay,
     Repeat,
-    LoseAnswer,
-    DieBefore,
-    DieAfter,
+    LoseResponse,
+    CrashBefore,
+    CrashAfter,
 }
 
-impl Prank {
+impl CommandFault {
     pub(super) const ALL: [Self; 5] =
-        [Self::Delay, Self::Repeat, Self::LoseAnswer, Self::DieBefore, Self::DieAfter];
+        [Self::Delay, Self::Repeat, Self::LoseResponse, Self::CrashBefore, Self::CrashAfter];
 }
 
 /// The two-phase commit phase to which a command belongs.
@@ -42,68 +42,72 @@ pub(super) enum Phase {
 impl Phase {
     pub(super) const ALL: [Self; 3] = [Self::Prepare, Self::Decide, Self::Finish];
 
-    fn is_in(self, Command { step, chores, .. }: &Command) -> bool {
+    fn is_in(self, Command { step, resolutions, .. }: &Command) -> bool {
         match self {
             Self::Prepare => matches!(step, Step::Prepare { .. }),
             Self::Decide => matches!(step, Step::Commit { prepared, .. } if !prepared.is_empty()),
-            Self::Finish => chores.iter().any(|chore| matches!(chore, Chore::Finish { .. })),
+            Self::Finish => {
+                resolutions.iter().any(|resolution| matches!(resolution, Resolution::Finish { .. }))
+            }
         }
     }
 }
 
-type Script = Box<dyn FnMut(&Command) -> Option<Prank> + Send>;
+type Script = Box<dyn FnMut(&Command) -> Option<CommandFault> + Send>;
 
 /// Fault settings and statistics, shared by the routes of all processes.
 #[derive(Default)]
-pub(super) struct Pranks {
+pub(super) struct CommandFaults {
     /// Delayed commands that are still in flight, including those of crashed processes.
     pub(super) late: Vec<Command>,
     /// On average, 1 in this many commands gets a fault.
     pub(super) one_in: u64,
     /// On average, 1 in this many faults is a crash.
-    pub(super) deaths_one_in: u64,
+    pub(super) crashes_one_in: u64,
     /// If set, chooses the faults instead of the random generator.
     pub(super) script: Option<Script>,
     /// Number of commands that the tables have sent.
     pub(super) sent: usize,
     /// The primary key of the last multi-partition transaction that sent a `Prepare` or a `Commit`.
-    pub(super) last_home: Option<Bytes>,
+    pub(super) last_primary: Option<Bytes>,
     /// The random faults injected so far, by phase.
-    pub(super) played: BTreeSet<(Phase, Prank)>,
+    pub(super) injected: BTreeSet<(Phase, CommandFault)>,
 }
 
+/// A wrapper that injects faults into the commands of one process.
 #[derive(Clone)]
-pub(super) struct Mischief {
+pub(super) struct FaultyRoute {
     pub(super) route: Arc<dyn Route>,
     pub(super) process: Process,
-    pub(super) pranks: Arc<Mutex<Pranks>>,
+    pub(super) command_faults: Arc<Mutex<CommandFaults>>,
     pub(super) random: Arc<Mutex<Random>>,
 }
 
-impl Mischief {
-    fn draw(&self, command: &Command) -> Option<Prank> {
-        let (mut pranks, mut random) = (self.pranks.lock().unwrap(), self.random.lock().unwrap());
-        pranks.sent += 1;
+impl FaultyRoute {
+    fn draw(&self, command: &Command) -> Option<CommandFault> {
+        let (mut command_faults, mut random) =
+            (self.command_faults.lock().unwrap(), self.random.lock().unwrap());
+        command_faults.sent += 1;
         if let Step::Prepare { attempt, .. } | Step::Commit { attempt, .. } = &command.step
             && (Phase::Prepare.is_in(command) || Phase::Decide.is_in(command))
         {
-            pranks.last_home = Some(attempt.name.home.clone());
+            command_faults.last_primary = Some(attempt.name.primary.clone());
         }
-        if let Some(script) = &mut pranks.script {
+        if let Some(script) = &mut command_faults.script {
             return script(command);
         }
-        let kinds: &[Prank] = if random.one_in(pranks.deaths_one_in) {
-            &[Prank::DieBefore, Prank::DieAfter]
+        let kinds: &[CommandFault] = if random.one_in(command_faults.crashes_one_in) {
+            &[CommandFault::CrashBefore, CommandFault::CrashAfter]
         } else {
-            &[Prank::Delay, Prank::Repeat, Prank::Repeat, Prank::LoseAnswer]
+            &[CommandFault::Delay, CommandFault::Repeat, CommandFault::Repeat, CommandFault::LoseResponse]
         };
-        let prank = random.pick(kinds).copied().filter(|_| random.one_in(pranks.one_in))?;
+        let fault = random.pick(kinds).copied().filter(|_| random.one_in(command_faults.one_in))?;
         let phases = Phase::ALL.into_iter().filter(|phase| phase.is_in(command));
-        pranks.played.extend(phases.map(|phase| (phase, prank)));
-        Some(prank)
+        command_faults.injected.extend(phases.map(|phase| (phase, fault)));
+        Some(fault)
     }
 
-    async fn die(&self) {
+    async fn crash(&self) {
         self.process.exit("it dies amid a transaction");
         pending::<()>().await;
     }
@@ -117,9 +121,10 @@ impl Mischief {
             };
             self.process.sleep(Duration::from_micros(gap)).await;
             let command = {
-                let mut pranks = self.pranks.lock().unwrap();
-                let place = place.checked_rem(pranks.late.len()).filter(|_| pranks.script.is_none());
-                place.map(|place| pranks.late.swap_remove(place))
+                let mut command_faults = self.command_faults.lock().unwrap();
+                let place =
+                    place.checked_rem(command_faults.late.len()).filter(|_| command_faults.script.is_none());
+                place.map(|place| command_faults.late.swap_remove(place))
             };
             if let Some(command) = command {
                 let route = self.route.clone();
@@ -129,7 +134,7 @@ impl Mischief {
     }
 }
 
-impl Route for Mischief {
+impl Route for FaultyRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         self.route.group_of(key)
     }
@@ -139,27 +144,28 @@ impl Route for Mischief {
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
-        let Some(prank) = self.draw(&command) else { return self.route.propose(command) };
+        let Some(fault) = self.draw(&command) else { return self.route.propose(command) };
         async move {
-            let keep = |command| self.pranks.lock().unwrap().late.push(command);
-            match prank {
-                Prank::Delay => keep(command),
-                Prank::Repeat => {
+            let keep = |command| self.command_faults.lock().unwrap().late.push(command);
+            match fault {
+                CommandFault::Delay => keep(command),
+                CommandFault::Repeat => {
                     let reply = self.route.propose(command.clone()).await;
-                    // Partitions guarantee that a rejected command is never applied later. A name from the future gets no record, and relies on that.
+                    // Partitions guarantee that a rejected command is never applied later.
+                    // A name from the future gets no record, and relies on that.
                     if reply.as_ref().is_ok_and(|reply| !matches!(reply, Reply::ClockAhead(_))) {
                         keep(command);
                     }
                     return reply;
                 }
-                Prank::LoseAnswer => drop(self.route.propose(command).await),
-                Prank::DieBefore => self.die().await,
-                Prank::DieAfter => {
+                CommandFault::LoseResponse => drop(self.route.propose(command).await),
+                CommandFault::CrashBefore => self.crash().await,
+                CommandFault::CrashAfter => {
                     let _ = self.route.propose(command).await;
-                    self.die().await;
+                    self.crash().await;
                 }
             }
-            Err(Error::OutcomeUnknown { reason: format!("{prank:?}") })
+            Err(Error::OutcomeUnknown { reason: format!("{fault:?}") })
         }
         .boxed()
     }

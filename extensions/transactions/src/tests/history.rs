@@ -11,8 +11,9 @@ use crate::HybridTime;
 pub(super) type Key = u8;
 pub(super) type Lists = BTreeMap<Key, Vec<u32>>;
 
+/// A guarantee of the table that the checkers verify.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Law {
+pub(super) enum Property {
     /// A transaction takes effect at most once, and all calls under its name return the same result.
     Once,
     /// An acknowledged commit is in every partition, and a rejected transaction in none. Any other transaction is in all or none.
@@ -30,7 +31,7 @@ pub(super) enum Law {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Breach(pub(super) Law, pub(super) String);
+pub(super) struct Violation(pub(super) Property, pub(super) String);
 
 /// A transaction or a read. Its number is its index in the history.
 #[derive(Clone, Default, Debug)]
@@ -55,20 +56,24 @@ pub(super) struct Answer {
 #[derive(Clone, Default, Debug)]
 pub(super) struct History(pub(super) Vec<Operation>);
 
-pub(super) fn require(holds: bool, law: Law, what: impl FnOnce() -> String) -> Result<(), Breach> {
-    if holds { Ok(()) } else { Err(Breach(law, what())) }
+pub(super) fn require(
+    holds: bool,
+    property: Property,
+    what: impl FnOnce() -> String,
+) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(Violation(property, what())) }
 }
 
 impl History {
     /// Checks the history. `last` holds all keys, read after all operations ended.
-    pub(super) fn check(&self, last: &Lists, in_real_time: bool) -> Result<(), Breach> {
+    pub(super) fn check(&self, last: &Lists, in_real_time: bool) -> Result<(), Violation> {
         self.check_outcomes(last)?;
         let mut after = self.dependencies(last)?;
-        require_order(&after, Law::Serializable)?;
+        require_order(&after, Property::Serializable)?;
         self.check_views(last)?;
         if in_real_time {
             self.add_real_time(&mut after);
-            require_order(&after, Law::RealTime)?;
+            require_order(&after, Property::RealTime)?;
         }
         Ok(())
     }
@@ -83,22 +88,30 @@ impl History {
             .filter_map(|(number, operation)| Some((number, operation, operation.answers.first()?)))
     }
 
-    fn check_outcomes(&self, last: &Lists) -> Result<(), Breach> {
+    fn check_outcomes(&self, last: &Lists) -> Result<(), Violation> {
         for (number, operation) in (0..).zip(&self.0) {
             let count = |key| last[key].iter().filter(|found| **found == number).count();
             let counts: Vec<usize> = operation.appends.iter().map(count).collect();
-            let told = || format!("{number} is found {counts:?} times: {operation:?}");
-            require(counts.iter().all(|count| *count <= 1), Law::Once, told)?;
-            require(operation.answers.windows(2).all(|two| two[0].read == two[1].read), Law::Once, told)?;
+            let message = || format!("{number} is found {counts:?} times: {operation:?}");
+            require(counts.iter().all(|count| *count <= 1), Property::Once, message)?;
+            require(
+                operation.answers.windows(2).all(|two| two[0].read == two[1].read),
+                Property::Once,
+                message,
+            )?;
             let (is_everywhere, is_nowhere) = (!counts.contains(&0), !counts.contains(&1));
-            require(is_everywhere || (is_nowhere && operation.answers.is_empty()), Law::Atomic, told)?;
-            require(is_nowhere || !operation.is_denied, Law::Atomic, told)?;
+            require(
+                is_everywhere || (is_nowhere && operation.answers.is_empty()),
+                Property::Atomic,
+                message,
+            )?;
+            require(is_nowhere || !operation.is_denied, Property::Atomic, message)?;
         }
         Ok(())
     }
 
     /// Returns the dependency graph: for each operation, the operations that read or overwrote its writes, or overwrote its reads.
-    fn dependencies(&self, last: &Lists) -> Result<Vec<Vec<usize>>, Breach> {
+    fn dependencies(&self, last: &Lists) -> Result<Vec<Vec<usize>>, Violation> {
         let mut after = vec![Vec::new(); self.0.len()];
         let mut order = |first: u32, second: u32| {
             after[first as usize].extend((first != second).then_some(second as usize));
@@ -106,8 +119,12 @@ impl History {
         last.values().flat_map(|list| list.windows(2)).for_each(|two| order(two[0], two[1]));
         for (number, _, answer) in self.answered() {
             for (key, list) in &answer.read {
-                let told = || format!("{number} read {list:?} in {key}, which became {:?}", last[key]);
-                require(last[key].starts_with(list) && !list.contains(&number), Law::Serializable, told)?;
+                let message = || format!("{number} read {list:?} in {key}, which became {:?}", last[key]);
+                require(
+                    last[key].starts_with(list) && !list.contains(&number),
+                    Property::Serializable,
+                    message,
+                )?;
                 list.last().into_iter().for_each(|writer| order(*writer, number));
                 last[key].get(list.len()).into_iter().for_each(|next| order(number, *next));
             }
@@ -115,7 +132,7 @@ impl History {
         Ok(after)
     }
 
-    fn check_views(&self, last: &Lists) -> Result<(), Breach> {
+    fn check_views(&self, last: &Lists) -> Result<(), Violation> {
         let answers: Vec<_> = self.0.iter().map(|operation| operation.answers.first()).collect();
         let mut lengths: Vec<(Key, HybridTime, usize)> = Vec::new();
         for (number, reader, view) in self.answered().filter(|(_, operation, _)| operation.appends.is_empty())
@@ -124,16 +141,16 @@ impl History {
                 lengths.extend(view.moment.map(|moment| (*key, moment, list.len())));
                 for missed in &last[key][list.len()..] {
                     let Some(commit) = answers[*missed as usize] else { continue };
-                    let told = || format!("{number} misses {missed} in {key}: {reader:?}, {commit:?}");
-                    require(reader.began.is_none_or(|began| began < commit.ended), Law::Fresh, told)?;
-                    require(view.moment < commit.moment, Law::Moments, told)?;
+                    let message = || format!("{number} misses {missed} in {key}: {reader:?}, {commit:?}");
+                    require(reader.began.is_none_or(|began| began < commit.ended), Property::Fresh, message)?;
+                    require(view.moment < commit.moment, Property::Moments, message)?;
                 }
             }
         }
         lengths.sort_unstable();
         lengths.windows(2).filter(|two| two[0].0 == two[1].0).try_for_each(|two| {
             let fits = if two[0].1 == two[1].1 { two[0].2 == two[1].2 } else { two[0].2 <= two[1].2 };
-            require(fits, Law::Moments, || format!("(key, moment, length): {two:?}"))
+            require(fits, Property::Moments, || format!("(key, moment, length): {two:?}"))
         })
     }
 
@@ -159,7 +176,7 @@ impl History {
 }
 
 /// Checks by topological sort that the graph has no cycle.
-fn require_order(after: &[Vec<usize>], law: Law) -> Result<(), Breach> {
+fn require_order(after: &[Vec<usize>], property: Property) -> Result<(), Violation> {
     let mut before = vec![0_usize; after.len()];
     after.iter().flatten().for_each(|later| before[*later] += 1);
     let mut free: Vec<usize> = (0..after.len()).filter(|node| before[*node] == 0).collect();
@@ -170,7 +187,7 @@ fn require_order(after: &[Vec<usize>], law: Law) -> Result<(), Breach> {
         }
     }
     let stuck: Vec<usize> = (0..after.len()).filter(|node| before[*node] > 0).take(12).collect();
-    require(stuck.is_empty(), law, || format!("there is a circle at or before the operations {stuck:?}"))
+    require(stuck.is_empty(), property, || format!("there is a cycle at or before the operations {stuck:?}"))
 }
 
 /// Returns an operation that ran from `began` to `ended`, read the given lists of keys 0 and 1, and appended to `appends`.
@@ -182,30 +199,33 @@ fn done(began: u64, ended: u64, read: [Option<&[u32]>; 2], appends: &[Key]) -> O
 }
 
 #[test]
-fn each_anomaly_breaks_its_law() {
+fn checker_each_anomaly_violates_its_property() {
     let broken = |operations: &[Operation], last: [&[u32]; 2]| {
         let last = (0..).zip(last.map(<[u32]>::to_vec)).collect();
-        History(operations.to_vec()).check(&last, true).err().map(|Breach(law, _)| law)
+        History(operations.to_vec()).check(&last, true).err().map(|Violation(property, _)| property)
     };
     let (empty, none) = (Some(&[][..]), [None, None]);
     let both = done(1, 2, none, &[0, 1]);
     assert_eq!(broken(&[both.clone(), done(3, 4, [Some(&[0]), Some(&[0])], &[])], [&[0], &[0]]), None);
-    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[0, 0], &[]]), Some(Law::Once));
-    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[], &[]]), Some(Law::Atomic));
-    assert_eq!(broken(&[Operation { answers: Vec::new(), ..both.clone() }], [&[0], &[]]), Some(Law::Atomic));
+    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[0, 0], &[]]), Some(Property::Once));
+    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[], &[]]), Some(Property::Atomic));
+    assert_eq!(
+        broken(&[Operation { answers: Vec::new(), ..both.clone() }], [&[0], &[]]),
+        Some(Property::Atomic)
+    );
     let denied = Operation { answers: Vec::new(), is_denied: true, ..both.clone() };
-    assert_eq!(broken(&[denied], [&[0], &[0]]), Some(Law::Atomic));
+    assert_eq!(broken(&[denied], [&[0], &[0]]), Some(Property::Atomic));
     let write_skew = [done(1, 3, [empty, empty], &[0]), done(2, 4, [empty, empty], &[1])];
-    assert_eq!(broken(&write_skew, [&[0], &[1]]), Some(Law::Serializable));
+    assert_eq!(broken(&write_skew, [&[0], &[1]]), Some(Property::Serializable));
     let torn = done(0, 4, [Some(&[0]), empty], &[]);
-    assert_eq!(broken(&[both.clone(), torn], [&[0], &[0]]), Some(Law::Serializable));
-    assert_eq!(broken(&[both.clone(), done(3, 4, [empty, empty], &[])], [&[0], &[0]]), Some(Law::Fresh));
+    assert_eq!(broken(&[both.clone(), torn], [&[0], &[0]]), Some(Property::Serializable));
+    assert_eq!(broken(&[both.clone(), done(3, 4, [empty, empty], &[])], [&[0], &[0]]), Some(Property::Fresh));
     let at_zero = |list| {
         let mut view = done(0, 4, [list, None], &[]);
         view.answers[0].moment = Some(HybridTime::ZERO);
         view
     };
-    assert_eq!(broken(&[both, at_zero(empty), at_zero(Some(&[0]))], [&[0], &[0]]), Some(Law::Moments));
+    assert_eq!(broken(&[both, at_zero(empty), at_zero(Some(&[0]))], [&[0], &[0]]), Some(Property::Moments));
     let reversed = [done(1, 2, none, &[0]), done(3, 4, none, &[1]), done(0, 5, [empty, Some(&[1])], &[])];
-    assert_eq!(broken(&reversed, [&[0], &[1]]), Some(Law::RealTime));
+    assert_eq!(broken(&reversed, [&[0], &[1]]), Some(Property::RealTime));
 }

@@ -4,20 +4,27 @@ use consensus_api::GroupId;
 use testkit::hosts::{Hindrance, Simulation};
 
 use super::clients::key;
-use super::faulty_route::Prank;
+use super::faulty_route::CommandFault;
 use super::scripted::{SECOND, all, append, is_finish, once, world};
-use super::world::{App, Ground};
+use super::world::{App, Backend};
 
 #[test]
-pub(super) fn transactions_over_both_halves_go_on_while_the_map_cannot_record_a_split() {
-    let mut world = world(Ground::Raft);
+pub(super) fn transaction_across_split_with_stalled_map_commits() {
+    let mut world = world(Backend::Raft);
     let map_of = |sim: &Simulation<App>, host: u64| sim.app(host).unwrap().partitions.unwrap().map();
     // One epoch records the split, and the next records the bootstrap of its new group.
-    let founded = map_of(&world.sim, 1).epoch() + 2;
+    let bootstrapped = map_of(&world.sim, 1).epoch() + 2;
     world.sim.spawn(1, async |app, _| app.partitions?.split(&key(2)[..]).await.ok());
-    assert!(world.sim.run_until(10 * SECOND, |sim| (1..=4).all(|host| map_of(sim, host).epoch() >= founded)));
+    assert!(
+        world.sim.run_until(10 * SECOND, |sim| (1..=4).all(|host| map_of(sim, host).epoch() >= bootstrapped))
+    );
     for host in world.sim.nodes() {
-        world.fates.hindrances.set(host, GroupId::ZERO, Hindrance::Stalled, world.sim.now() + 60 * SECOND);
+        world.fault_state.replica_faults.set(
+            host,
+            GroupId::ZERO,
+            Hindrance::Stalled,
+            world.sim.now() + 60 * SECOND,
+        );
     }
     world.sim.run_for(2 * SECOND);
     append(&mut world, 1, 1, &[0, 2]).unwrap();
@@ -27,15 +34,15 @@ pub(super) fn transactions_over_both_halves_go_on_while_the_map_cannot_record_a_
 }
 
 #[test]
-pub(super) fn a_lock_that_only_a_lagging_replica_still_has_stops_no_transaction() {
-    let mut world = world(Ground::Raft);
+pub(super) fn stale_lock_on_lagging_replica_blocks_no_transaction() {
+    let mut world = world(Backend::Raft);
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
     let group = map.group_of(&key(4)).unwrap();
     let leads = |app: App| app.partitions.unwrap().led().iter().any(|span| span.contains(&key(4)));
     let hosts = map.placement(group).unwrap().hosts();
     let leader = *hosts.iter().find(|host| leads(world.sim.app(**host).unwrap())).unwrap();
     let follower = *hosts.iter().find(|host| **host != leader).unwrap();
-    once(&world, Prank::Delay, is_finish);
+    once(&world, CommandFault::Delay, is_finish);
     append(&mut world, 1, 1, &[0, 4]).unwrap();
     world.sim.run_for(SECOND / 4);
     world.sim.sever(leader, follower);

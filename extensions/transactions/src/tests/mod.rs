@@ -23,17 +23,17 @@ use std::ops::Range;
 
 use quorate_partitions::{Map, Partition, Partitions};
 
-use self::faulty_route::{Phase, Prank};
+use self::faulty_route::{CommandFault, Phase};
 use self::nemesis::assert_all_occur;
-use self::world::{Ground, Report, Scenario, World, simulate};
+use self::world::{Backend, Report, Scenario, World, simulate};
 
-fn scenario(ground: Ground, seed: u64) -> Scenario {
-    let clocks_lie = ground != Ground::Model && seed % 4 == 3;
-    Scenario { ground, seed, is_bounded: seed % 2 == 1, is_hashed: seed % 5 == 2, clocks_lie }
+fn scenario(backend: Backend, seed: u64) -> Scenario {
+    let clocks_exceed_bound = backend != Backend::Model && seed % 4 == 3;
+    Scenario { backend, seed, is_bounded: seed % 2 == 1, is_hashed: seed % 5 == 2, clocks_exceed_bound }
 }
 
-fn lawful(scenario: Scenario) -> Report {
-    simulate(scenario).unwrap_or_else(|breach| panic!("seed {}: {breach:?}", scenario.seed))
+fn run_checked(scenario: Scenario) -> Report {
+    simulate(scenario).unwrap_or_else(|violation| panic!("seed {}: {violation:?}", scenario.seed))
 }
 
 fn assert_busy(reports: &[Report]) {
@@ -42,25 +42,28 @@ fn assert_busy(reports: &[Report]) {
     assert!(commits >= 10 * runs, "{commits} commits in {runs} runs prove little");
 }
 
-fn all_laws_hold(ground: Ground, seeds: Range<u64>) {
+fn check_properties(backend: Backend, seeds: Range<u64>) {
     let mut reports = Vec::new();
     assert_all_occur(seeds, |seed| {
-        let report = lawful(scenario(ground, seed));
-        let troubles = report.troubles.clone();
+        let report = run_checked(scenario(backend, seed));
+        let fault_kinds = report.fault_kinds.clone();
         reports.push(report);
-        troubles
+        fault_kinds
     });
     assert_busy(&reports);
-    let has_lost_a_home = reports.iter().any(|report| report.homes_killed > 0);
-    assert!(reports.len() == 1 || has_lost_a_home, "no leader of a home has died amid a transaction");
+    let has_killed_a_primary = reports.iter().any(|report| report.primaries_killed > 0);
+    assert!(
+        reports.len() == 1 || has_killed_a_primary,
+        "no leader of a primary was killed during a transaction"
+    );
 }
 
-fn all_laws_hold_on_the_model(seeds: Range<u64>) {
-    let reports: Vec<Report> = seeds.map(|seed| lawful(scenario(Ground::Model, seed))).collect();
+fn check_properties_on_model(seeds: Range<u64>) {
+    let reports: Vec<Report> = seeds.map(|seed| run_checked(scenario(Backend::Model, seed))).collect();
     assert_busy(&reports);
-    let played: BTreeSet<_> = reports.iter().flat_map(|report| &report.pranks).collect();
-    for pair in Phase::ALL.into_iter().flat_map(|phase| Prank::ALL.map(|prank| (phase, prank))) {
-        assert!(reports.len() == 1 || played.contains(&pair), "{pair:?} has not occurred");
+    let injected: BTreeSet<_> = reports.iter().flat_map(|report| &report.command_faults).collect();
+    for pair in Phase::ALL.into_iter().flat_map(|phase| CommandFault::ALL.map(|fault| (phase, fault))) {
+        assert!(reports.len() == 1 || injected.contains(&pair), "{pair:?} has not occurred");
     }
 }
 
@@ -72,64 +75,69 @@ fn more_seeds(count: u64) -> Range<u64> {
 }
 
 #[test]
-fn all_laws_hold_on_raft_under_faults_splits_and_moves() {
-    all_laws_hold(Ground::Raft, 0..2);
+fn random_faults_on_raft_keep_properties() {
+    check_properties(Backend::Raft, 0..2);
 }
 
 #[test]
-fn all_laws_hold_on_multi_paxos_under_faults_splits_and_moves() {
-    all_laws_hold(Ground::MultiPaxos, 0..2);
+fn random_faults_on_multi_paxos_keep_properties() {
+    check_properties(Backend::MultiPaxos, 0..2);
 }
 
 #[test]
-fn all_laws_hold_on_the_model_of_partitions() {
-    all_laws_hold_on_the_model(0..12);
+fn random_faults_on_model_keep_properties() {
+    check_properties_on_model(0..12);
 }
 
 #[test]
-fn all_laws_hold_while_both_halves_of_a_split_are_still_one_tablet() {
+fn split_halves_in_one_tablet_keep_properties() {
     for seed in more_seeds(6) {
-        let mut world = World::new(scenario(Ground::Model, seed));
+        let mut world = World::new(scenario(Backend::Model, seed));
         [2, 6, 10].into_iter().for_each(|at| world.model.begin_split(&clients::key(at)));
         world.start_clients(8);
-        world.nemesis(30);
-        let commits = world.verdict().unwrap_or_else(|breach| panic!("seed {seed}: {breach:?}"));
+        world.run_with_faults(30);
+        let commits =
+            world.finish_and_check().unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         assert!(commits >= 10, "{commits} commits prove little");
     }
 }
 
 #[test]
-fn all_laws_but_those_of_real_time_hold_when_clocks_leave_their_bounds() {
-    let lying = |seed| Scenario { is_bounded: true, clocks_lie: true, ..Scenario::new(Ground::Model, seed) };
-    let reports: Vec<Report> = more_seeds(2).map(lying).map(lawful).collect();
+fn clocks_beyond_bound_keep_properties_except_real_time() {
+    let exceeding = |seed| Scenario {
+        is_bounded: true,
+        clocks_exceed_bound: true,
+        ..Scenario::new(Backend::Model, seed)
+    };
+    let reports: Vec<Report> = more_seeds(2).map(exceeding).map(run_checked).collect();
     assert_busy(&reports);
-    assert!(reports.iter().all(|report| report.lies > 0), "no clock has left its bound");
+    assert!(reports.iter().all(|report| report.bound_violations > 0), "no clock has left its bound");
 }
 
 #[test]
 #[ignore = "computes for long"]
 fn many_seeds_on_raft() {
-    all_laws_hold(Ground::Raft, more_seeds(6));
+    check_properties(Backend::Raft, more_seeds(6));
 }
 
 #[test]
 #[ignore = "computes for long"]
 fn many_seeds_on_multi_paxos() {
-    all_laws_hold(Ground::MultiPaxos, more_seeds(6));
+    check_properties(Backend::MultiPaxos, more_seeds(6));
 }
 
 #[test]
 #[ignore = "computes for long"]
 fn many_seeds_on_the_model() {
-    all_laws_hold_on_the_model(more_seeds(100));
+    check_properties_on_model(more_seeds(100));
 }
 
 #[test]
-fn one_seed_is_one_run() {
+fn simulation_same_seed_gives_same_digest() {
     let digest = || {
-        let mut world = World::new(scenario(Ground::Raft, 0));
+        let mut world = World::new(scenario(Backend::Raft, 0));
         world.start_clients(8);
-        world.nemesis(4);
+        world.run_with_faults(4);
         world.sim.digest()
     };
     assert_eq!(digest(), digest());

@@ -8,10 +8,10 @@ use consensus_api::{LogTime, Raw};
 use testkit::hosts::WALL_START;
 
 use super::clients::{Failure, KEYS, Plan, key, lists};
-use super::faulty_route::Prank;
-use super::history::{Breach, Law, Lists};
-use super::world::{BOUND, Ground, HOSTS, Scenario, World};
-use crate::protocol::{Chore, Command, Leftovers, Reply, Step, Verdict};
+use super::faulty_route::CommandFault;
+use super::history::{Lists, Property, Violation};
+use super::world::{BOUND, Backend, HOSTS, Scenario, World};
+use crate::protocol::{Command, Leftovers, Reply, Resolution, Step, Verdict};
 use crate::{
     Error, HybridTime, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, Table, TableConfig,
     Transaction,
@@ -22,8 +22,8 @@ pub(super) const SPREAD: [u8; 3] = [0, 4, 8];
 pub(super) const YEAR_MS: i64 = 365 * 86_400_000;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-pub(super) fn world(ground: Ground) -> World {
-    let mut world = World::new(Scenario::new(ground, 1));
+pub(super) fn world(backend: Backend) -> World {
+    let mut world = World::new(Scenario::new(backend, 1));
     world.sim.run_for(3 * SECOND);
     world
 }
@@ -38,9 +38,9 @@ pub(super) fn all(keys: &[u8], list: &[u32]) -> Lists {
 }
 
 /// Injects `fault` into the first command that matches `is_it`.
-pub(super) fn once(world: &World, prank: Prank, is_it: fn(&Command) -> bool) {
-    let mut prank = Some(prank);
-    world.pranks().script = Some(Box::new(move |command| prank.take_if(|_| is_it(command))));
+pub(super) fn once(world: &World, fault: CommandFault, is_it: fn(&Command) -> bool) {
+    let mut fault = Some(fault);
+    world.command_faults().script = Some(Box::new(move |command| fault.take_if(|_| is_it(command))));
 }
 
 fn is_prepare(command: &Command) -> bool {
@@ -52,44 +52,46 @@ fn is_commit(command: &Command) -> bool {
 }
 
 pub(super) fn is_finish(command: &Command) -> bool {
-    matches!(command.chores[..], [Chore::Finish { .. }, ..])
+    matches!(command.resolutions[..], [Resolution::Finish { .. }, ..])
 }
 
 fn is_settle(command: &Command) -> bool {
-    matches!(command.chores[..], [Chore::Settle(_), ..])
+    matches!(command.resolutions[..], [Resolution::Settle(_), ..])
 }
 
 #[test]
-fn one_partition_takes_one_command_two_take_two_and_an_idle_table_none() {
-    let mut world = world(Ground::Raft);
+fn commit_sends_one_command_per_partition_and_idle_table_none() {
+    let mut world = world(Backend::Raft);
     append(&mut world, 1, 1, &[0, 1, 2]).unwrap();
     world.sim.run_for(SECOND);
-    assert_eq!(world.pranks().sent, 1);
+    assert_eq!(world.command_faults().sent, 1);
     world.on(1, |app| async move {
         for number in 2..12 {
             Plan::appending(number, &[0, 4]).run(app.table.clone(), None).await.unwrap();
         }
     });
-    let sent = world.pranks().sent;
-    assert!((21..=24).contains(&sent), "{sent}: most chores ride with the next transaction");
+    let sent = world.command_faults().sent;
+    assert!((21..=24).contains(&sent), "{sent}: most resolutions are piggybacked on the next transaction");
 
     world.sim.run_for(10 * SECOND);
     assert_eq!(SPREAD.map(|key| world.leftovers(1, key)), [(); 3].map(|()| Some(Leftovers::default())));
-    let sent = world.pranks().sent;
+    let sent = world.command_faults().sent;
     world.sim.run_for(10 * SECOND);
-    assert_eq!(world.pranks().sent, sent, "once the garbage is collected");
+    assert_eq!(world.command_faults().sent, sent, "once the garbage is collected");
 }
 
-fn a_death_at_any_step_blocks_nobody(ground: Ground) {
-    let (mut world, mut expected) = (world(ground), Vec::new());
+fn crash_at_each_step(backend: Backend) {
+    let (mut world, mut expected) = (world(backend), Vec::new());
     let steps: [fn(&Command) -> bool; 4] = [is_prepare, is_commit, is_finish, is_settle];
-    let deaths = steps.into_iter().flat_map(|step| [(step, Prank::DieBefore), (step, Prank::DieAfter)]);
-    for (number, (step, death)) in (0..).zip(deaths) {
+    let crashes = steps
+        .into_iter()
+        .flat_map(|step| [(step, CommandFault::CrashBefore), (step, CommandFault::CrashAfter)]);
+    for (number, (step, crash)) in (0..).zip(crashes) {
         // Each host crashes twice, so the primary's leader crashes too.
         let (victim, other) = (u64::from(number) % HOSTS + 1, u64::from(number + 1) % HOSTS + 1);
         let name = world.on(other, |app| async move { app.table.name(key(0)) });
         let (plan, sent) = (Plan::appending(number, &SPREAD), Some(name.clone()));
-        once(&world, death, step);
+        once(&world, crash, step);
         world.sim.spawn(victim, move |app, _| plan.run(app.table, sent));
         assert!(world.sim.run_until(5 * SECOND, |sim| sim.process(victim).is_none()), "{number}");
         world.sim.kill(victim);
@@ -107,20 +109,20 @@ fn a_death_at_any_step_blocks_nobody(ground: Ground) {
 }
 
 #[test]
-fn a_coordinator_that_dies_at_any_step_blocks_nobody_and_its_client_asks_again() {
-    a_death_at_any_step_blocks_nobody(Ground::Raft);
-    a_death_at_any_step_blocks_nobody(Ground::MultiPaxos);
+fn coordinator_crash_at_any_step_blocks_nothing_and_retry_succeeds() {
+    crash_at_each_step(Backend::Raft);
+    crash_at_each_step(Backend::MultiPaxos);
 }
 
 /// Reproduces tikv#921.
 #[test]
-pub(super) fn a_prepare_and_a_commit_that_come_after_the_abort_do_nothing() {
-    let mut world = world(Ground::Raft);
+pub(super) fn prepare_and_commit_after_abort_have_no_effect() {
+    let mut world = world(Backend::Raft);
     for (number, step) in (0..).zip([is_prepare, is_commit]) {
-        once(&world, Prank::Delay, step);
+        once(&world, CommandFault::Delay, step);
         append(&mut world, 1, number, &SPREAD).unwrap();
         world.sim.run_for(SECOND / 10);
-        let late = world.pranks().late.pop().unwrap();
+        let late = world.command_faults().late.pop().unwrap();
         let reply = world.on(2, |app| async move { app.route.propose(late).await });
         assert_eq!(reply, Ok(Reply::Decided(Verdict::Aborted)));
         assert!(SPREAD.iter().all(|key| world.leftovers(2, *key).unwrap().locks.is_empty()));
@@ -130,11 +132,13 @@ pub(super) fn a_prepare_and_a_commit_that_come_after_the_abort_do_nothing() {
 
 /// Reproduces tidb#33641 and tikv#8589: one secondary gets no `Finish` for longer than `outcome_retention`.
 #[test]
-pub(super) fn who_is_told_committed_finds_it_in_every_partition() {
-    let mut world = world(Ground::MultiPaxos);
-    let tells_the_last = |chore: &Chore| chore.keys().iter().any(|it| **it == key(8));
-    let script = move |command: &Command| command.chores.iter().any(tells_the_last).then_some(Prank::Delay);
-    world.pranks().script = Some(Box::new(script));
+pub(super) fn acknowledged_commit_is_visible_in_every_partition() {
+    let mut world = world(Backend::MultiPaxos);
+    let is_for_last_partition = |resolution: &Resolution| resolution.keys().iter().any(|it| **it == key(8));
+    let script = move |command: &Command| {
+        command.resolutions.iter().any(is_for_last_partition).then_some(CommandFault::Delay)
+    };
+    world.command_faults().script = Some(Box::new(script));
     append(&mut world, 1, 7, &SPREAD).unwrap();
     world.sim.run_for(SECOND / 10);
     (1..=HOSTS).for_each(|host| world.sim.crash(host));
@@ -149,8 +153,8 @@ pub(super) fn who_is_told_committed_finds_it_in_every_partition() {
 
 /// Reproduces cockroachdb/docs#18334.
 #[test]
-pub(super) fn a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_moves_nobody_elses_time() {
-    let mut world = world(Ground::Raft);
+pub(super) fn clock_a_year_ahead_fails_only_its_own_transactions() {
+    let mut world = world(Backend::Raft);
     for host in 1..=HOSTS {
         world.sim.set_wall(host, YEAR_MS, None);
         world.sim.run_for(2 * SECOND);
@@ -176,8 +180,8 @@ pub(super) fn a_clock_that_jumps_a_year_ahead_stops_its_own_transactions_and_mov
 }
 
 #[test]
-fn a_clock_that_is_a_year_behind_learns_the_time() {
-    let mut world = world(Ground::Raft);
+fn clock_a_year_behind_catches_up() {
+    let mut world = world(Backend::Raft);
     append(&mut world, 2, 1, &SPREAD).unwrap();
     world.sim.run_for(8 * SECOND);
     world.sim.set_wall(1, -YEAR_MS, None);
@@ -188,8 +192,8 @@ fn a_clock_that_is_a_year_behind_learns_the_time() {
 }
 
 #[test]
-fn a_replica_that_is_cut_off_answers_for_a_moment_that_it_has_passed() {
-    let mut world = world(Ground::Raft);
+fn isolated_replica_serves_closed_timestamp() {
+    let mut world = world(Backend::Raft);
     append(&mut world, 1, 1, &[0]).unwrap();
     let moment = world.sim.app(1).unwrap().table.now();
     append(&mut world, 1, 2, &[0]).unwrap();
@@ -209,9 +213,9 @@ fn a_replica_that_is_cut_off_answers_for_a_moment_that_it_has_passed() {
 }
 
 #[test]
-pub(super) fn a_name_tells_the_outcome_on_any_host_until_it_is_too_old() {
-    let mut world = world(Ground::Model);
-    once(&world, Prank::LoseAnswer, is_commit);
+pub(super) fn outcome_is_available_on_any_host_until_name_expires() {
+    let mut world = world(Backend::Model);
+    once(&world, CommandFault::LoseResponse, is_commit);
     assert_eq!(
         append(&mut world, 1, 1, &[0, 4]),
         Ok(all(&[0, 4], &[])),
@@ -219,11 +223,12 @@ pub(super) fn a_name_tells_the_outcome_on_any_host_until_it_is_too_old() {
     );
     world.sim.run_for(SECOND / 10);
 
-    world.pranks().script = Some(Box::new(|command| (!is_prepare(command)).then_some(Prank::LoseAnswer)));
+    world.command_faults().script =
+        Some(Box::new(|command| (!is_prepare(command)).then_some(CommandFault::LoseResponse)));
     let Err(Failure::Table(Error::OutcomeUnknown { name })) = append(&mut world, 1, 2, &[0, 4]) else {
         panic!()
     };
-    world.pranks().script = None;
+    world.command_faults().script = None;
     let outcome =
         |world: &mut World, name| world.on(2, |app| async move { app.table.outcome::<Lists>(&name).await });
     assert_eq!(outcome(&mut world, name.clone()), Ok(Some(all(&[0, 4], &[1]))));
@@ -241,8 +246,8 @@ pub(super) fn a_name_tells_the_outcome_on_any_host_until_it_is_too_old() {
 }
 
 #[test]
-fn with_the_wait_a_host_whose_clock_is_behind_sees_what_was_committed_and_one_without_a_bound_refuses() {
-    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Ground::Raft, 1) });
+fn clock_bound_wait_tolerates_skew_and_fails_without_bound() {
+    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Backend::Raft, 1) });
     let (bound, skew) = (Some(BOUND * 10), BOUND.as_millis() as i64 * 10);
     world.sim.set_wall(1, skew, bound);
     world.sim.set_wall(2, -skew, bound);
@@ -254,20 +259,20 @@ fn with_the_wait_a_host_whose_clock_is_behind_sees_what_was_committed_and_one_wi
 }
 
 #[test]
-fn clocks_that_leave_their_bound_cost_the_order_in_real_time_and_nothing_else() {
-    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Ground::Model, 1) });
+fn clocks_beyond_bound_violate_only_real_time_order() {
+    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Backend::Model, 1) });
     world.sim.set_wall(1, 200, Some(BOUND));
     world.sim.set_wall(2, -200, Some(BOUND));
     world.start_clients(8);
     world.sim.run_for(2 * SECOND);
     // The properties are checked in order, so all properties before these 2 hold.
-    let verdict = world.verdict();
-    assert!(matches!(verdict, Err(Breach(Law::Fresh | Law::RealTime, _))), "{verdict:?}");
+    let verdict = world.finish_and_check();
+    assert!(matches!(verdict, Err(Violation(Property::Fresh | Property::RealTime, _))), "{verdict:?}");
 }
 
 #[test]
-fn a_transaction_reads_its_own_writes_and_an_error_writes_nothing() {
-    let (view, runs) = world(Ground::Model).on(1, |app| async move {
+fn transaction_reads_own_writes_and_error_writes_nothing() {
+    let (view, runs) = world(Backend::Model).on(1, |app| async move {
         let runs = AtomicU32::new(0);
         let written = app.table.transact(async |t| {
             t.put("a", 1_u32)?;
@@ -292,8 +297,8 @@ fn a_transaction_reads_its_own_writes_and_an_error_writes_nothing() {
 }
 
 #[test]
-fn a_key_that_is_read_again_has_its_own_value_in_whatever_order_keys_are_used() {
-    let seen = world(Ground::Raft).on(1, |app| async move {
+fn repeated_get_in_any_key_order_returns_own_value() {
+    let seen = world(Backend::Raft).on(1, |app| async move {
         app.table.transact(async |t| (0..9_u8).try_for_each(|key| t.put([key], key))).await?;
         let work = app.table.transact(async |t| {
             t.put([4], 40_u8)?;
@@ -309,61 +314,61 @@ fn a_key_that_is_read_again_has_its_own_value_in_whatever_order_keys_are_used() 
 }
 
 #[test]
-fn a_transaction_over_a_limit_writes_nothing_even_if_its_closure_goes_on() {
+fn transaction_over_limit_with_ignored_error_writes_nothing() {
     type Excess = fn(&mut Transaction) -> Result<(), Error>;
     let excesses: [Excess; 3] = [
         |t| t.put(vec![0; KEY_BYTES_MAX + 1], ()),
         |t| t.put("b", Raw(vec![0; TRANSACTION_BYTES_MAX].into())),
         |t| (0..TRANSACTION_KEYS_MAX).try_for_each(|key| t.delete(key.to_le_bytes())),
     ];
-    let mut world = world(Ground::Model);
+    let mut world = world(Backend::Model);
     for excess in excesses {
         let work = async move |t: &mut Transaction| t.put("a", ()).map(|()| drop(excess(t)));
         let ended = world.on(1, move |app| async move { app.table.transact(work).await });
         assert!(matches!(ended, Err(Error::TooLarge { .. })), "{ended:?}");
     }
-    assert_eq!(world.pranks().sent, 0);
+    assert_eq!(world.command_faults().sent, 0);
     assert_eq!(world.read(1, 0..KEYS).unwrap().into_values().flatten().count(), 0);
 }
 
 /// A result that fails to encode if it holds `true`.
 #[derive(PartialEq, Debug, serde::Deserialize)]
-struct Shapeless(bool);
+struct Unencodable(bool);
 
-impl serde::Serialize for Shapeless {
+impl serde::Serialize for Unencodable {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        if self.0 { Err(serde::ser::Error::custom("it has no form")) } else { to.serialize_bool(false) }
+        if self.0 { Err(serde::ser::Error::custom("cannot be encoded")) } else { to.serialize_bool(false) }
     }
 }
 
 /// The commit of an earlier call under the same name arrives during the failing call, or after it.
 #[test]
-pub(super) fn a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdraws_its_name() {
-    type Outcome = (Shapeless, Vec<u8>);
+pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
+    type Outcome = (Unencodable, Vec<u8>);
     type Flaw = fn(&mut Transaction) -> Result<Outcome, Error>;
-    const FINE: Outcome = (Shapeless(false), Vec::new());
+    const FINE: Outcome = (Unencodable(false), Vec::new());
     let flaws: [Flaw; 4] = [
         |t| t.put(vec![0; KEY_BYTES_MAX + 1], ()).map(|()| FINE),
-        |t| t.put("b", Shapeless(true)).map(|()| FINE),
-        |_| Ok((Shapeless(false), vec![0; TRANSACTION_BYTES_MAX])),
-        |_| Ok((Shapeless(true), Vec::new())),
+        |t| t.put("b", Unencodable(true)).map(|()| FINE),
+        |_| Ok((Unencodable(false), vec![0; TRANSACTION_BYTES_MAX])),
+        |_| Ok((Unencodable(true), Vec::new())),
     ];
-    let mut world = world(Ground::Model);
+    let mut world = world(Backend::Model);
     for (flaw, arrives_during) in flaws.into_iter().flat_map(|flaw| [(flaw, false), (flaw, true)]) {
         let name = world.sim.app(1).unwrap().table.name("a");
         let (sent, kept) = (name.clone(), Arc::new(Mutex::new(None)));
-        let keeper = kept.clone();
-        world.pranks().script = Some(Box::new(move |command| {
+        let captured = kept.clone();
+        world.command_faults().script = Some(Box::new(move |command| {
             is_commit(command)
-                .then(|| *keeper.lock().unwrap() = Some(command.clone()))
-                .map(|()| Prank::DieBefore)
+                .then(|| *captured.lock().unwrap() = Some(command.clone()))
+                .map(|()| CommandFault::CrashBefore)
         }));
         world.sim.spawn(1, async move |app, _| {
             app.table.transact_as(&sent, async |t| t.put("a", ()).map(|()| FINE)).await
         });
         assert!(world.sim.run_until(SECOND, |sim| sim.process(1).is_none()));
         world.sim.start(1);
-        world.pranks().script = None;
+        world.command_faults().script = None;
         let late = kept.lock().unwrap().take().unwrap();
         let (ended, reply) = world.on(2, async move |app| {
             let (route, early) = (app.route.clone(), late.clone());
@@ -385,8 +390,8 @@ pub(super) fn a_named_transaction_that_is_too_large_or_cannot_be_encoded_withdra
 }
 
 #[test]
-fn options_that_contradict_each_other_are_refused() {
-    let world = world(Ground::Model);
+fn start_conflicting_options_fails() {
+    let world = world(Backend::Model);
     let process = world.sim.process(1).unwrap();
     let refusal = |config| {
         let route = Box::new(world.model.route(&process));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use storage_file::faulty::Operation;
 
 use super::scripted::SECOND;
-use super::world::{Ground, Scenario, World};
+use super::world::{Backend, Scenario, World};
 
 const STEP: Duration = Duration::from_millis(1);
 /// A key above the clients' keys, in a partition of its own.
@@ -19,7 +19,7 @@ const ABSENT: u64 = 4;
 
 /// Returns a world whose idle partition has a single write. A longer log would be replaced by a snapshot instead of being copied.
 fn busy_world() -> World {
-    let mut world = World::new(Scenario::new(Ground::Raft, 0));
+    let mut world = World::new(Scenario::new(Backend::Raft, 0));
     world.on(HOST, async |app| app.partitions.unwrap().split(IDLE_KEY).await).unwrap();
     world.sim.crash(ABSENT);
     world.start_clients(u64::MAX);
@@ -30,7 +30,7 @@ fn busy_world() -> World {
 
 /// Returns the number of steps before the rotation, and its number of disk operations. A rotation is recognized by the read of the old
 /// segment, right after the log has started a new segment.
-fn find_turnover() -> Option<(usize, u64)> {
+fn find_rotation() -> Option<(usize, u64)> {
     let mut world = busy_world();
     let ((disk, plan), (reader, reads)) = (world.disks[HOST as usize - 1].clone(), mpsc::channel());
     plan.listen(move |operation, _| {
@@ -49,16 +49,16 @@ fn find_turnover() -> Option<(usize, u64)> {
 
 #[test]
 #[ignore = "computes for long"]
-fn all_laws_hold_wherever_the_power_fails_in_a_turnover() {
-    let (steps, operations) = find_turnover().expect("copies free the oldest segment");
+fn power_loss_during_segment_rotation_keeps_properties() {
+    let (steps, operations) = find_rotation().expect("copies free the oldest segment");
     println!("{operations} operations after {steps} steps");
     // Include the next write and its sync: data that the rotation left unsynced is lost only then.
     for operation in 0..operations + 2 {
         let mut world = busy_world();
         (0..steps).for_each(|_| world.sim.run_for(STEP));
         // Advance the disk's random generator, so that each replay loses different data.
-        let folder = world.disks[HOST as usize - 1].0.folder("/logs");
-        (0..operation).for_each(|_| _ = folder.random());
+        let directory = world.disks[HOST as usize - 1].0.folder("/logs");
+        (0..operation).for_each(|_| _ = directory.random());
         world.sim.crash_amid_writes_for(HOST, operation, 100 * STEP);
         assert!(world.sim.run_until(SECOND, |sim| sim.app(HOST).is_none()));
         // Only the disk that lost power has the key now.
@@ -67,6 +67,6 @@ fn all_laws_hold_wherever_the_power_fails_in_a_turnover() {
         world.sim.run_for(6 * SECOND);
         let view = world.on(HOST, async |app| app.table.read([IDLE_KEY]).await);
         assert_eq!(view.unwrap().get(IDLE_KEY), Ok(Some(7_u8)), "operation {operation}");
-        world.verdict().unwrap_or_else(|breach| panic!("operation {operation}: {breach:?}"));
+        world.finish_and_check().unwrap_or_else(|violation| panic!("operation {operation}: {violation:?}"));
     }
 }

@@ -14,12 +14,12 @@ use storage_file::simulated::SimulatedDisk;
 use testkit::Random;
 use testkit::hosts::{Boot, BootError, Fault, Process, Setup, Simulation};
 
-use super::clients::{Client, KEYS, Notes, key, lists, stored};
-use super::faulty_route::{Mischief, Phase, Prank, Pranks};
+use super::clients::{Client, ClientState, KEYS, key, lists, stored};
+use super::faulty_route::{CommandFault, CommandFaults, FaultyRoute, Phase};
 use super::files::Files;
-use super::history::{Breach, Key, Law, Lists, require};
+use super::history::{Key, Lists, Property, Violation, require};
 use super::model::Model;
-use super::nemesis::{Exposed, Fates, Storm, Troubles};
+use super::nemesis::{FaultKinds, FaultState, HostProgram, Nemesis};
 use crate::protocol::{Answer, Leftovers, Query};
 use crate::route::{Freshness, Route, Router};
 use crate::{Error, Table, TableConfig, Tablet};
@@ -30,23 +30,25 @@ pub(super) const CUTS: [Key; 2] = [4, 8];
 /// The error bound that clocks report in runs with the clock-bound wait.
 pub(super) const BOUND: Duration = Duration::from_millis(20);
 
+/// The implementation of partitions in a run: the model, or real partitions on an engine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ground {
+pub(super) enum Backend {
     Model,
     Raft,
     MultiPaxos,
 }
 
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
-    pub(super) ground: Ground,
+    pub(super) backend: Backend,
     pub(super) seed: u64,
     /// If true, clocks have a bound, and tables use the clock-bound wait.
     pub(super) is_bounded: bool,
     /// If true, keys are partitioned by hash instead of by range.
     pub(super) is_hashed: bool,
     /// If true, clocks exceed the bound that they report. Real-time order is not guaranteed then.
-    pub(super) clocks_lie: bool,
+    pub(super) clocks_exceed_bound: bool,
 }
 
 /// Statistics of a run.
@@ -54,35 +56,36 @@ pub(super) struct Scenario {
 pub(super) struct Report {
     /// Number of acknowledged commits.
     pub(super) commits: usize,
-    pub(super) troubles: Troubles,
-    pub(super) pranks: BTreeSet<(Phase, Prank)>,
+    pub(super) fault_kinds: FaultKinds,
+    pub(super) command_faults: BTreeSet<(Phase, CommandFault)>,
     /// Number of times that a primary's leader was killed during a transaction.
-    pub(super) homes_killed: usize,
+    pub(super) primaries_killed: usize,
     /// Number of times that a clock was set beyond its bound.
-    pub(super) lies: usize,
+    pub(super) bound_violations: usize,
 }
 
 /// A closure that owns a host of any engine, and returns its number of quiescent groups.
-type Resting = Arc<dyn Fn() -> usize + Send + Sync>;
+type CountQuiescent = Arc<dyn Fn() -> usize + Send + Sync>;
 
+/// The program of one simulated host.
 #[derive(Clone)]
 pub(super) struct App {
     pub(super) table: Table,
     /// The route without injected faults.
     pub(super) route: Arc<dyn Route>,
     pub(super) partitions: Option<Partitions<Tablet>>,
-    resting: Resting,
+    count_quiescent: CountQuiescent,
 }
 
-impl Exposed for App {
+impl HostProgram for App {
     type State = Tablet;
 
     fn partitions(&self) -> &Partitions<Tablet> {
-        self.partitions.as_ref().expect("the model has a storm of its own")
+        self.partitions.as_ref().expect("the nemesis does not run on the model")
     }
 
-    fn groups_resting(&self) -> usize {
-        (self.resting)()
+    fn quiescent_groups(&self) -> usize {
+        (self.count_quiescent)()
     }
 
     fn keys() -> Vec<Vec<u8>> {
@@ -90,38 +93,39 @@ impl Exposed for App {
     }
 }
 
+/// A simulated cluster with its clients and injected faults.
 pub(super) struct World {
     pub(super) sim: Simulation<App>,
     pub(super) model: Model,
     scenario: Scenario,
-    notes: Arc<Mutex<Notes>>,
-    pranks: Arc<Mutex<Pranks>>,
-    pub(super) fates: Fates,
+    shared_state: Arc<Mutex<ClientState>>,
+    command_faults: Arc<Mutex<CommandFaults>>,
+    pub(super) fault_state: FaultState,
     /// The disk of each host. Host 1 is at index 0.
     pub(super) disks: Vec<(SimulatedDisk, FaultPlan)>,
     random: Random,
 }
 
-type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, Resting);
+type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, CountQuiescent);
 
 async fn open<E: Engine + Choice>(
     boot: Boot<SharedFileLog>,
-    fates: &Fates,
+    fault_state: &FaultState,
     is_hashed: bool,
 ) -> Result<Opened, BootError> {
     let Boot { process, storage, transport } = boot;
     // Snapshots are frequent, so that tablets with locks and decisions are restored from them.
     let config = NodeConfig::default().snapshot_every_entries(40).keep_bytes(1 << 10);
     let host = Host::<()>::builder("table", process.id())
-        .storage(fates.hindrances.wrap(&process, storage))
-        .transport(fates.hindrances.wrap(&process, transport))
+        .storage(fault_state.replica_faults.wrap(&process, storage))
+        .transport(fault_state.replica_faults.wrap(&process, transport))
         .engine::<E>()
         .clock(process.clock())
-        .config(fates.config_of(process.id()))
+        .config(fault_state.config_of(process.id()))
         .group_config(config)
         .simulated(process.seed())
         .start()?;
-    fates.befall(&host).await?;
+    fault_state.apply_log_loss(&host).await?;
     let builder = Partitions::<Tablet>::open(&host).hosts(1..=HOSTS).copies(3);
     let builder =
         if is_hashed { builder.by_hash(4) } else { builder.by_range(CUTS.map(|cut| key(cut).to_vec())) };
@@ -130,21 +134,21 @@ async fn open<E: Engine + Choice>(
 }
 
 impl Scenario {
-    pub(super) const fn new(ground: Ground, seed: u64) -> Self {
-        Self { ground, seed, is_bounded: false, is_hashed: false, clocks_lie: false }
+    pub(super) const fn new(backend: Backend, seed: u64) -> Self {
+        Self { backend, seed, is_bounded: false, is_hashed: false, clocks_exceed_bound: false }
     }
 
     /// Returns the unit of all durations in a run. It is shorter on the model, which has no elections.
-    pub(super) fn beat(self) -> Duration {
-        Duration::from_millis(if self.ground == Ground::Model { 50 } else { 500 })
+    pub(super) fn time_unit(self) -> Duration {
+        Duration::from_millis(if self.backend == Backend::Model { 50 } else { 500 })
     }
 
     pub(super) fn config(self) -> TableConfig {
         TableConfig::default()
-            .lock_timeout(self.beat())
-            .request_deadline(self.beat() * 8)
-            .outcome_retention(self.beat() * 10)
-            .history_retention(self.beat() * 3)
+            .lock_timeout(self.time_unit())
+            .request_deadline(self.time_unit() * 8)
+            .outcome_retention(self.time_unit() * 10)
+            .history_retention(self.time_unit() * 3)
             .clock_bound_wait(self.is_bounded)
     }
 }
@@ -154,13 +158,13 @@ impl World {
     pub(super) fn new(scenario: Scenario) -> Self {
         let mut setup = Setup::new(scenario.seed, HOSTS);
         setup.wall_bound = scenario.is_bounded.then_some(BOUND);
-        setup.fault_duration_max = scenario.beat() * 10;
-        let (model, pranks) = (Model::new(), Arc::<Mutex<Pranks>>::default());
-        let notes = Arc::new(Mutex::new(Notes::default()));
-        notes.lock().unwrap().is_over = true;
+        setup.fault_duration_max = scenario.time_unit() * 10;
+        let (model, command_faults) = (Model::new(), Arc::<Mutex<CommandFaults>>::default());
+        let shared_state = Arc::new(Mutex::new(ClientState::default()));
+        shared_state.lock().unwrap().is_over = true;
         CUTS.iter().for_each(|cut| model.split(&key(*cut)));
-        let fates = Fates::default();
-        let shared = (model.clone(), pranks.clone(), notes.clone(), fates.clone());
+        let fault_state = FaultState::default();
+        let shared = (model.clone(), command_faults.clone(), shared_state.clone(), fault_state.clone());
         let mut disks = Vec::new();
         let files = |seed| {
             let files = Files::new(seed);
@@ -168,26 +172,34 @@ impl World {
             files
         };
         let sim = Simulation::new(setup, files, move |boot| {
-            let (model, pranks, notes, fates) = shared.clone();
+            let (model, command_faults, shared_state, fault_state) = shared.clone();
             async move {
                 let process = boot.process.clone();
-                let (route, partitions, resting): Opened = match scenario.ground {
-                    Ground::Model => (Arc::new(model.route(&process)), None, Arc::new(|| 0)),
-                    Ground::Raft => open::<Raft>(boot, &fates, scenario.is_hashed).await?,
-                    Ground::MultiPaxos => open::<MultiPaxos>(boot, &fates, scenario.is_hashed).await?,
+                let (route, partitions, count_quiescent): Opened = match scenario.backend {
+                    Backend::Model => (Arc::new(model.route(&process)), None, Arc::new(|| 0)),
+                    Backend::Raft => open::<Raft>(boot, &fault_state, scenario.is_hashed).await?,
+                    Backend::MultiPaxos => open::<MultiPaxos>(boot, &fault_state, scenario.is_hashed).await?,
                 };
                 let random = Arc::new(Mutex::new(process.random("mischief")));
                 let faulty_route =
-                    Mischief { route: route.clone(), process: process.clone(), pranks, random };
-                tokio::spawn(faulty_route.clone().deliver_late(scenario.beat() * 2));
+                    FaultyRoute { route: route.clone(), process: process.clone(), command_faults, random };
+                tokio::spawn(faulty_route.clone().deliver_late(scenario.time_unit() * 2));
                 let config = scenario.config().seed(Some(process.random("table").next()));
                 let table = Table::start(Box::new(faulty_route), Arc::new(process.clock()), config)?;
-                spawn_clients(&table, &process, &notes, &fates, scenario);
-                Ok(App { table, route, partitions, resting })
+                spawn_clients(&table, &process, &shared_state, &fault_state, scenario);
+                Ok(App { table, route, partitions, count_quiescent })
             }
         });
-        let mut world =
-            Self { sim, model, scenario, notes, pranks, fates, disks, random: Random::new(scenario.seed) };
+        let mut world = Self {
+            sim,
+            model,
+            scenario,
+            shared_state,
+            command_faults,
+            fault_state,
+            disks,
+            random: Random::new(scenario.seed),
+        };
         for host in 1..=HOSTS {
             world.on(host, |app| async move {
                 if let Some(partitions) = app.partitions {
@@ -198,8 +210,8 @@ impl World {
         world
     }
 
-    pub(super) fn pranks(&self) -> MutexGuard<'_, Pranks> {
-        self.pranks.lock().unwrap()
+    pub(super) fn command_faults(&self) -> MutexGuard<'_, CommandFaults> {
+        self.command_faults.lock().unwrap()
     }
 
     /// Runs `work` on a host, and fails the test if the host is down or crashes.
@@ -229,50 +241,57 @@ impl World {
     }
 
     /// Starts clients on every host, now and after each restart. On average, 1 in `faults_one_in` commands gets a fault.
-    pub(super) fn start_clients(&mut self, pranks_one_in: u64) {
-        self.notes.lock().unwrap().is_over = false;
-        self.pranks().one_in = pranks_one_in;
-        self.pranks().deaths_one_in = if self.scenario.ground == Ground::Model { 12 } else { 20 };
+    pub(super) fn start_clients(&mut self, faults_one_in: u64) {
+        self.shared_state.lock().unwrap().is_over = false;
+        self.command_faults().one_in = faults_one_in;
+        self.command_faults().crashes_one_in = if self.scenario.backend == Backend::Model { 12 } else { 20 };
         for host in 1..=HOSTS {
-            let (notes, fates, scenario) = (self.notes.clone(), self.fates.clone(), self.scenario);
+            let (shared_state, fault_state, scenario) =
+                (self.shared_state.clone(), self.fault_state.clone(), self.scenario);
             self.sim.spawn(host, move |app, process| async move {
-                spawn_clients(&app.table, &process, &notes, &fates, scenario);
+                spawn_clients(&app.table, &process, &shared_state, &fault_state, scenario);
             });
         }
     }
 
     /// Runs for `units` time units with faults, splits and moves.
-    pub(super) fn nemesis(&mut self, beats: u32) -> Report {
+    pub(super) fn run_with_faults(&mut self, units: u32) -> Report {
         let (mut report, scenario) = (Report::default(), self.scenario);
-        let beat = scenario.beat();
-        if scenario.ground == Ground::Model {
-            for _ in 0..beats {
-                self.beat_on_the_model();
-                report.lies += usize::from(scenario.clocks_lie && may_lie(&mut self.sim, &mut self.random));
+        let time_unit = scenario.time_unit();
+        if scenario.backend == Backend::Model {
+            for _ in 0..units {
+                self.step_model();
+                report.bound_violations += usize::from(
+                    scenario.clocks_exceed_bound && maybe_exceed_bound(&mut self.sim, &mut self.random),
+                );
             }
             return report;
         }
-        let (random, pranks) = (&mut self.random, &self.pranks);
+        let (random, command_faults) = (&mut self.random, &self.command_faults);
         let meanwhile = |sim: &mut Simulation<App>| {
             let (at, host) = (key(random.below(KEYS.into()) as Key), random.between(1, HOSTS));
             match random.below(8) {
                 0 | 1 => drop(sim.spawn(host, async move |app, _| app.partitions?.split(&at[..]).await.ok())),
                 2 => drop(sim.spawn(host, async move |app, _| move_some_replica(app.partitions?, &at).await)),
-                drawn if drawn == 3 || report.homes_killed == 0 => {
-                    report.homes_killed += usize::from(kill_a_home(sim, pranks, random));
+                drawn if drawn == 3 || report.primaries_killed == 0 => {
+                    report.primaries_killed += usize::from(kill_primary_leader(sim, command_faults, random));
                 }
                 _ => {}
             }
-            report.lies += usize::from(scenario.clocks_lie && may_lie(sim, random));
+            report.bound_violations +=
+                usize::from(scenario.clocks_exceed_bound && maybe_exceed_bound(sim, random));
         };
-        report.troubles =
-            Storm::new(&mut self.sim, self.fates.clone()).rage(beat * 2, beat * beats, meanwhile);
+        report.fault_kinds = Nemesis::new(&mut self.sim, self.fault_state.clone()).run(
+            time_unit * 2,
+            time_unit * units,
+            meanwhile,
+        );
         report
     }
 
-    fn beat_on_the_model(&mut self) {
-        let beat = self.scenario.beat();
-        self.sim.run_for(beat * self.random.below(2000) as u32 / 1000);
+    fn step_model(&mut self) {
+        let time_unit = self.scenario.time_unit();
+        self.sim.run_for(time_unit * self.random.below(2000) as u32 / 1000);
         // The seeds in `bugs.rs` depend on each of these draws.
         let (at, _) = (key(self.random.below(KEYS.into()) as Key), self.random.between(1, HOSTS));
         match self.random.below(12) {
@@ -280,62 +299,66 @@ impl World {
                 self.sim.inject(*self.random.pick(&[Fault::Kill, Fault::Pause, Fault::WallJump]).unwrap());
             }
             2..=3 => self.model.split(&at),
-            4 => self.model.stall(&at, self.sim.now() + beat * self.random.below(16) as u32),
+            4 => self.model.stall(&at, self.sim.now() + time_unit * self.random.below(16) as u32),
             _ => {}
         }
     }
 
     /// Stops faults and clients, and checks all properties. Returns the number of acknowledged commits.
-    pub(super) fn verdict(&mut self) -> Result<usize, Breach> {
-        let beat = self.scenario.beat();
-        self.pranks().one_in = 0;
+    pub(super) fn finish_and_check(&mut self) -> Result<usize, Violation> {
+        let time_unit = self.scenario.time_unit();
+        self.command_faults().one_in = 0;
         self.sim.calm();
         (0..KEYS).for_each(|it| self.model.stall(&key(it), Duration::ZERO));
-        let (notes, commits) =
-            (self.notes.clone(), |notes: &Mutex<Notes>| notes.lock().unwrap().history.commits());
-        let before = commits(&notes);
-        let recovers = (0..PATIENCE_BEATS).any(|_| {
-            self.sim.run_for(beat);
-            commits(&notes) >= before + 3
+        let (shared_state, commits) = (self.shared_state.clone(), |shared_state: &Mutex<ClientState>| {
+            shared_state.lock().unwrap().history.commits()
         });
-        require(recovers, Law::Recovers, || "nothing commits after the faults".into())?;
+        let before = commits(&shared_state);
+        let recovers = (0..RECOVERY_UNITS_MAX).any(|_| {
+            self.sim.run_for(time_unit);
+            commits(&shared_state) >= before + 3
+        });
+        require(recovers, Property::Recovers, || "nothing commits after the faults".into())?;
 
-        notes.lock().unwrap().is_over = true;
-        self.sim.run_for(beat * 12);
+        shared_state.lock().unwrap().is_over = true;
+        self.sim.run_for(time_unit * 12);
         let mut left = None;
-        let is_tidy = (0..PATIENCE_BEATS / 4).any(|_| {
-            self.sim.run_for(beat * 4);
+        let is_clean = (0..RECOVERY_UNITS_MAX / 4).any(|_| {
+            self.sim.run_for(time_unit * 4);
             left = (0..KEYS).map(|it| self.leftovers(1, it)).find(|left| *left != Some(Leftovers::default()));
-            left.is_none() && self.pranks().late.is_empty()
+            left.is_none() && self.command_faults().late.is_empty()
         });
-        let last = self.read(1, 0..KEYS).map_err(|error| Breach(Law::Recovers, error.to_string()))?;
-        if self.scenario.clocks_lie {
-            notes.lock().unwrap().history.0.iter_mut().for_each(|operation| operation.began = None);
+        let last = self.read(1, 0..KEYS).map_err(|error| Violation(Property::Recovers, error.to_string()))?;
+        if self.scenario.clocks_exceed_bound {
+            shared_state.lock().unwrap().history.0.iter_mut().for_each(|operation| operation.began = None);
         }
-        notes.lock().unwrap().history.check(&last, self.scenario.is_bounded)?;
-        require(is_tidy, Law::Recovers, || format!("this is left behind: {left:?}"))?;
-        Ok(commits(&notes))
+        shared_state.lock().unwrap().history.check(&last, self.scenario.is_bounded)?;
+        require(is_clean, Property::Recovers, || format!("this is left behind: {left:?}"))?;
+        Ok(commits(&shared_state))
     }
 }
 
 /// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are 200 units of the model.
-const PATIENCE_BEATS: u32 = 300;
+const RECOVERY_UNITS_MAX: u32 = 300;
 
 fn spawn_clients(
     table: &Table,
     process: &Process,
-    notes: &Arc<Mutex<Notes>>,
-    fates: &Fates,
+    shared_state: &Arc<Mutex<ClientState>>,
+    fault_state: &FaultState,
     scenario: Scenario,
 ) {
-    if notes.lock().unwrap().is_over {
+    if shared_state.lock().unwrap().is_over {
         return;
     }
     for name in ["first client", "second client"] {
-        let (table, notes, fates, random) =
-            (table.clone(), notes.clone(), fates.clone(), process.random(name));
-        let pause_max = if scenario.ground == Ground::Model { scenario.beat() } else { scenario.beat() * 2 };
-        tokio::spawn(Client { table, process: process.clone(), notes, fates, random, pause_max }.run());
+        let (table, shared_state, fault_state, random) =
+            (table.clone(), shared_state.clone(), fault_state.clone(), process.random(name));
+        let pause_max =
+            if scenario.backend == Backend::Model { scenario.time_unit() } else { scenario.time_unit() * 2 };
+        tokio::spawn(
+            Client { table, process: process.clone(), shared_state, fault_state, random, pause_max }.run(),
+        );
     }
 }
 
@@ -349,13 +372,17 @@ async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) -> Option
 }
 
 /// Kills the leader of a transaction's primary just after a `Prepare` or `Commit` was sent. Returns false if there was no such leader.
-fn kill_a_home(sim: &mut Simulation<App>, pranks: &Mutex<Pranks>, random: &mut Random) -> bool {
-    pranks.lock().unwrap().last_home = None;
-    sim.run_until(Duration::from_millis(500), |_| pranks.lock().unwrap().last_home.is_some());
-    let Some(home) = pranks.lock().unwrap().last_home.take() else { return false };
+fn kill_primary_leader(
+    sim: &mut Simulation<App>,
+    command_faults: &Mutex<CommandFaults>,
+    random: &mut Random,
+) -> bool {
+    command_faults.lock().unwrap().last_primary = None;
+    sim.run_until(Duration::from_millis(500), |_| command_faults.lock().unwrap().last_primary.is_some());
+    let Some(primary) = command_faults.lock().unwrap().last_primary.take() else { return false };
     sim.run_for(Duration::from_micros(random.below(5_000)));
     let leads = |host: &NodeId| {
-        sim.app(*host).is_some_and(|app| app.partitions().led().iter().any(|span| span.contains(&home)))
+        sim.app(*host).is_some_and(|app| app.partitions().led().iter().any(|span| span.contains(&primary)))
     };
     let Some(leader) = sim.nodes().into_iter().find(leads) else { return false };
     sim.kill(leader);
@@ -364,9 +391,9 @@ fn kill_a_home(sim: &mut Simulation<App>, pranks: &Mutex<Pranks>, random: &mut R
 }
 
 /// With probability 1/3, sets a clock up to 2 seconds beyond the bound that it reports. Returns true if a clock was set.
-fn may_lie(sim: &mut Simulation<App>, random: &mut Random) -> bool {
-    let lies = random.one_in(3);
-    if lies {
+fn maybe_exceed_bound(sim: &mut Simulation<App>, random: &mut Random) -> bool {
+    let exceeds = random.one_in(3);
+    if exceeds {
         let error_ms =
             (BOUND.as_millis() as u64 + 1 + (random.below(2_000) >> random.below(6))).cast_signed();
         sim.set_wall(
@@ -375,14 +402,14 @@ fn may_lie(sim: &mut Simulation<App>, random: &mut Random) -> bool {
             Some(BOUND),
         );
     }
-    lies
+    exceeds
 }
 
 /// Runs a scenario from start to end, and checks all properties.
-pub(super) fn simulate(scenario: Scenario) -> Result<Report, Breach> {
+pub(super) fn simulate(scenario: Scenario) -> Result<Report, Violation> {
     let mut world = World::new(scenario);
     world.start_clients(8);
-    let report = world.nemesis(30);
-    let pranks = world.pranks().played.clone();
-    Ok(Report { commits: world.verdict()?, pranks, ..report })
+    let report = world.run_with_faults(30);
+    let command_faults = world.command_faults().injected.clone();
+    Ok(Report { commits: world.finish_and_check()?, command_faults, ..report })
 }

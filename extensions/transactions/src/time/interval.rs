@@ -9,7 +9,7 @@ use consensus_api::{Clock, WallInterval};
 use crate::time::{HybridTime, sleep_until};
 
 /// Maximum interval between clock reads during a wait. A bound may return or become narrower meanwhile.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A clock that returns the true time as an interval, from [`Clock::wall_bound`]. It returns nothing while there is no bound.
 #[derive(Clone)]
@@ -34,9 +34,9 @@ impl IntervalClock {
             let left = match self.now() {
                 Some(now) if now.earliest > moment.wall() => return,
                 Some(now) => Duration::from_millis(moment.wall().millis_since(now.earliest) + 1),
-                None => LOOK_AGAIN,
+                None => POLL_INTERVAL,
             };
-            sleep_until(&*self.0, self.0.now() + left.min(LOOK_AGAIN)).await;
+            sleep_until(&*self.0, self.0.now() + left.min(POLL_INTERVAL)).await;
         }
     }
 }

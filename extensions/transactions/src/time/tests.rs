@@ -21,9 +21,9 @@ const fn ms(millis: u64) -> Duration {
 
 /// A monotonic clock and a wall clock that the test sets.
 #[derive(Clone)]
-struct Dial(Arc<Mutex<(Time, LogTime)>>);
+struct ManualClock(Arc<Mutex<(Time, LogTime)>>);
 
-impl Dial {
+impl ManualClock {
     fn new() -> Self {
         Self(Arc::new(Mutex::new((Time::ZERO, LogTime(NOON)))))
     }
@@ -33,7 +33,7 @@ impl Dial {
     }
 }
 
-impl Clock for Dial {
+impl Clock for ManualClock {
     fn now(&self) -> Time {
         self.0.lock().unwrap().0
     }
@@ -47,7 +47,7 @@ impl Clock for Dial {
     }
 }
 
-impl Timer for Dial {
+impl Timer for ManualClock {
     fn poll_until(&mut self, _: &mut Context<'_>, deadline: Time) -> Poll<()> {
         if self.now() >= deadline { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -56,25 +56,25 @@ impl Timer for Dial {
 /// Lets 5 processes exchange timestamps in random order. Returns each tick with the true time.
 fn gossip(seed: u64, wall: impl Fn(u64, &mut Random) -> LogTime) -> Vec<(HybridTime, u64)> {
     let (mut random, mut clocks) = (Random::new(seed), [HybridClock::default(); 5]);
-    let (mut under_way, mut ticks) = (Vec::new(), Vec::new());
+    let (mut in_flight, mut ticks) = (Vec::new(), Vec::new());
     for step in 0..500 {
         let (clock, now) = (&mut clocks[random.below(5) as usize], NOON + step / 4);
         let (wall, mut cause) = (wall(now, &mut random), clock.last());
-        if !under_way.is_empty() && random.one_in(2) {
-            let sent = under_way.swap_remove(random.below(under_way.len() as u64) as usize);
+        if !in_flight.is_empty() && random.one_in(2) {
+            let sent = in_flight.swap_remove(random.below(in_flight.len() as u64) as usize);
             clock.observe(sent, wall, AHEAD_MAX).unwrap();
             cause = cause.max(sent);
         }
         let time = clock.tick(wall);
         assert!(time > cause, "seed {seed}: {time} is caused by {cause}");
-        under_way.push(time);
+        in_flight.push(time);
         ticks.push((time, now));
     }
     ticks
 }
 
 #[test]
-fn an_effect_is_later_than_its_cause_and_near_the_wall_clocks() {
+fn hybrid_clock_keeps_causal_order_and_stays_near_wall_clock() {
     for seed in 0..20 {
         let ticks = gossip(seed, |now, random| LogTime(now - 40 + random.below(81)));
         assert!(ticks.iter().all(|(time, now)| time.wall().0.abs_diff(*now) <= 40), "seed {seed}");
@@ -82,7 +82,7 @@ fn an_effect_is_later_than_its_cause_and_near_the_wall_clocks() {
 }
 
 #[test]
-fn without_a_wall_clock_it_is_a_lamport_clock() {
+fn hybrid_clock_without_wall_clock_is_lamport_clock() {
     let ticks = gossip(1, |_, _| LogTime::ZERO);
     assert!(ticks.iter().all(|(time, _)| time.wall() == LogTime::ZERO && time.counter() <= 500));
     // The converse does not hold: of 2 causally unrelated events, the later event may have the lower timestamp.
@@ -90,7 +90,7 @@ fn without_a_wall_clock_it_is_a_lamport_clock() {
 }
 
 #[test]
-fn moments_sort_as_their_parts_and_a_full_counter_carries() {
+fn hybrid_time_counter_overflow_carries() {
     let mut clock = HybridClock::default();
     let first = clock.tick(LogTime(NOON + 1));
     assert_eq!((first.wall(), first.counter()), (LogTime(NOON + 1), 0), "no millisecond is lost");
@@ -101,7 +101,7 @@ fn moments_sort_as_their_parts_and_a_full_counter_carries() {
 }
 
 #[test]
-fn a_time_from_next_year_is_refused_and_leaves_no_trace() {
+fn observe_time_from_next_year_fails_without_effect() {
     let (mut clock, wall) = (HybridClock::default(), LogTime(NOON));
     let next_year = LogTime(NOON + YEAR.as_millis() as u64);
     let time = clock.peek(next_year);
@@ -112,18 +112,18 @@ fn a_time_from_next_year_is_refused_and_leaves_no_trace() {
 }
 
 #[test]
-fn the_true_time_is_within_a_reported_bound_however_the_clock_drifts() {
+fn bounded_clock_under_drift_contains_true_time() {
     let mut random = Random::new(1);
     for _ in 0..2000 {
-        let (dial, error_us) = (Dial::new(), random.below(5_000));
-        let clock = BoundedClock::new(dial.clone(), 100_000, YEAR);
+        let (manual, error_us) = (ManualClock::new(), random.below(5_000));
+        let clock = BoundedClock::new(manual.clone(), 100_000, YEAR);
         let (true_us, pace) = (NOON * 1000 + random.below(1000), [900, 1000, 1100][random.below(3) as usize]);
         let wall_us = [true_us - error_us, true_us + error_us][random.below(2) as usize];
-        dial.set(Duration::ZERO, wall_us / 1000);
+        manual.set(Duration::ZERO, wall_us / 1000);
         clock.report(Duration::from_micros(error_us));
 
         let passed_us = random.below(3_000_000);
-        dial.set(Duration::from_nanos(passed_us * pace), (wall_us + passed_us) / 1000);
+        manual.set(Duration::from_nanos(passed_us * pace), (wall_us + passed_us) / 1000);
         let WallInterval { earliest, latest } = clock.wall_bound().unwrap();
         assert!((earliest..=latest).contains(&LogTime((true_us + passed_us) / 1000)));
         assert!(latest.millis_since(earliest) <= 2 * (error_us + passed_us / 8) / 1000 + 4);
@@ -131,17 +131,17 @@ fn the_true_time_is_within_a_reported_bound_however_the_clock_drifts() {
 }
 
 #[test]
-fn a_bound_is_never_guessed() {
-    let dial = Dial::new();
-    assert_eq!(IntervalClock::new(Arc::new(dial.clone())).now(), None);
-    let clock = BoundedClock::new(dial.clone(), 1000, ms(20));
+fn bounded_clock_without_valid_report_has_no_bound() {
+    let manual = ManualClock::new();
+    assert_eq!(IntervalClock::new(Arc::new(manual.clone())).now(), None);
+    let clock = BoundedClock::new(manual.clone(), 1000, ms(20));
     assert_eq!(clock.wall_bound(), None, "before the first report");
     clock.report(ms(5));
-    dial.set(ms(10_000), NOON + 10_000);
+    manual.set(ms(10_000), NOON + 10_000);
     assert!(clock.wall_bound().is_some());
-    dial.set(ms(10_000), NOON + 10_100);
+    manual.set(ms(10_000), NOON + 10_100);
     assert_eq!(clock.wall_bound(), None, "the wall clock was set");
-    dial.set(ms(16_000), NOON + 16_000);
+    manual.set(ms(16_000), NOON + 16_000);
     assert_eq!(clock.wall_bound(), None, "the report is too old");
     clock.report(ms(5));
     assert!(clock.wall_bound().is_some());
@@ -152,24 +152,24 @@ fn a_bound_is_never_guessed() {
 }
 
 #[test]
-fn the_wait_ends_when_the_earliest_time_has_passed_the_moment_and_not_without_a_bound() {
-    let dial = Dial::new();
-    let bounded = BoundedClock::new(dial.clone(), 0, YEAR);
+fn wait_past_ends_only_once_lower_bound_passes_timestamp() {
+    let manual = ManualClock::new();
+    let bounded = BoundedClock::new(manual.clone(), 0, YEAR);
     let clock = IntervalClock::new(Arc::new(bounded.clone()));
     bounded.report(ms(6));
     let moment = HybridTime::at(clock.now().unwrap().latest).next();
     let mut wait = pin!(clock.wait_past(moment));
     for passed in 0..=14 {
-        dial.set(ms(passed), NOON + passed);
+        manual.set(ms(passed), NOON + passed);
         assert_eq!(wait.as_mut().now_or_never(), None, "after {passed} ms");
     }
-    dial.set(ms(15), NOON + 15);
+    manual.set(ms(15), NOON + 15);
     assert_eq!(wait.now_or_never(), Some(()));
 
     bounded.retract();
     let mut wait = pin!(clock.wait_past(moment));
     assert_eq!(wait.as_mut().now_or_never(), None);
-    dial.set(ms(1000), NOON + 1000);
+    manual.set(ms(1000), NOON + 1000);
     bounded.report(ms(6));
     assert_eq!(wait.now_or_never(), Some(()));
 }
