@@ -73,7 +73,7 @@ impl History {
     pub(crate) fn saw_map(&mut self, map: Arc<Map>) {
         match self.maps.insert(map.epoch(), map.clone()) {
             Some(other) if other != map => {
-                self.record_violation(ONE_PARTITION, format!("{other}\nand\n{map}"))
+                self.record_violation(ONE_PARTITION, format!("{other}\nand\n{map}"));
             }
             None if !covers_all_keys(&map) => self.record_violation(ONE_PARTITION, map.to_string()),
             _ => {}
