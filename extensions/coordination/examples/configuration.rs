@@ -1,4 +1,4 @@
-//! A configuration value that every instance follows while it runs.
+//! Dynamic configuration: every instance of a service observes a value while it runs.
 
 use std::error::Error;
 
@@ -11,12 +11,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (a, b) = (Coordination::new(a)?, Coordination::new(b)?);
     a.put("settings/limit", "100").await?;
 
-    // An instance gets the value that there is, and then each new one.
+    // An instance receives the current value, then each new value.
     let mut limit = b.observe("settings/limit");
     let now = limit.next().await?.ok_or("no limit is set")?;
     println!("the limit is {:?}", now.value);
 
-    // An operator changes it, unless somebody else has done so meanwhile.
+    // An operator updates the value by compare-and-swap.
     let change = Transaction::new()
         .when(Condition::unchanged_since("settings/limit", now.mod_revision))
         .then(Put::new("settings/limit", "200"));

@@ -1,15 +1,15 @@
-//! An election: one instance works, and the others take over in turn. Everybody can see who leads.
+//! Leader election: one instance works, and the others take over in order. Every instance can observe the leader.
 
 use std::error::Error;
 
 use quorate_coordination::{Coordination, Store};
 
-/// An instance of the service. It works while it leads.
+/// Runs an instance of the service, which works only while it is the leader.
 async fn run(coordination: Coordination, name: &'static str) -> Result<(), quorate_coordination::Error> {
     let leadership = coordination.elect("scheduler", name).await?;
     tokio::select! {
         () = work(name) => leadership.resign().await,
-        () = leadership.lost() => Ok(()), // another one leads
+        () = leadership.lost() => Ok(()), // another instance may lead now
     }
 }
 

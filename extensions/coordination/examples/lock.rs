@@ -1,10 +1,10 @@
-//! A lock, and what it protects: that refuses a holder who was paused, lost the lock, and writes all the same.
+//! A lock with fencing tokens: the protected resource rejects a holder that was paused and has lost the lock.
 
 use std::{error::Error, sync::Mutex};
 
 use quorate_coordination::{Coordination, Store};
 
-/// A report outside of the cluster, with the highest fencing token that has written it.
+/// A resource outside the cluster: the highest fencing token seen so far, and the text of the report.
 #[derive(Default)]
 struct Report(Mutex<(u64, String)>);
 
@@ -28,7 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let lock = a.lock("report").await?;
     let paused = lock.fencing_token();
     report.write(paused, "by a")?;
-    lock.release().await?; // or its lease ends, because a is paused
+    lock.release().await?; // or the lease expires while `a` is paused
 
     let lock = b.lock("report").await?;
     report.write(lock.fencing_token(), "by b")?;

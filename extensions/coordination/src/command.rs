@@ -1,4 +1,4 @@
-//! [`Command`]: what changes the store, and its answers.
+//! [`Command`]: the replicated commands of the store, and their responses.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,68 +7,68 @@ use crate::refusal::Refusal;
 use crate::revision::Revision;
 use crate::transaction::{Transaction, TransactionAnswer};
 
-/// What changes the store. Commands stay in logs: new ones are added at the end.
+/// A command that changes the store. Commands are stored in logs, so new variants go at the end.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
     /// Reads and changes keys.
     Transaction(Transaction),
-    /// Ends the history: reads and watches of revisions before this one are refused from now on.
+    /// Compacts the history: reads and watches of revisions below the given revision are rejected afterwards.
     Compact(Revision),
     /// Grants a lease.
     Grant {
-        /// Its number; without one the store chooses.
+        /// The lease ID. If `None`, the store chooses an ID.
         lease: Option<LeaseId>,
-        /// How long it lasts after the last renewal.
+        /// The requested TTL, in seconds, counted from the last renewal.
         ttl_seconds: u64,
     },
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease and deletes its keys.
     Revoke(LeaseId),
-    /// Renews leases.
+    /// Renews leases (etcd's keep-alive).
     Renew(Vec<LeaseId>),
-    /// Lets log time pass, so that leases end while nothing else happens. Log time jumps if wall clocks disagree by seconds while members
-    /// start, and a lease may then end early: prefer [`Elapsed`](Self::Elapsed).
+    /// Advances log time, so that leases expire on an idle cluster. Log time jumps if members start while their wall clocks differ by
+    /// seconds, and a lease may then expire early. Prefer [`Elapsed`](Self::Elapsed).
     Tick,
-    /// Lets time pass that a member has measured with its monotonic clock. From the first one on, leases count no other time, and none ends
-    /// early. A [`Ticker`](crate::Ticker) makes these.
+    /// Advances the lease clock by a duration that a member measured on its monotonic clock. After the first such command, leases ignore
+    /// log time and never expire early. A [`Ticker`](crate::Ticker) creates these commands.
     Elapsed {
-        /// What [`Store::lease_clock`](crate::Store::lease_clock) showed on that member.
+        /// The member's reading of [`Store::lease_clock`](crate::Store::lease_clock) when its wait began, in milliseconds.
         since_ms: u64,
-        /// How long the member has waited since. It counts for a second at most, and for less while the end of a lease is near.
+        /// The duration of the wait, in milliseconds. Capped at 1 s, and lower while a lease is about to expire.
         waited_ms: u64,
     },
 }
 
 impl Command {
-    /// Makes leases count measured time only, and lets none pass.
+    /// A command that switches leases from log time to monotonic time, without advancing the lease clock.
     pub const MEASURE: Self = Self::Elapsed { since_ms: 0, waited_ms: 0 };
 }
 
-/// The answer to a [`Command`], or why it changed nothing.
+/// The response to a [`Command`]: its result, or the reason for its rejection.
 pub type Answer = Result<Done, Refusal>;
 
-/// What a command did.
+/// The result of a successful [`Command`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Done {
-    /// Of [`Command::Transaction`].
+    /// The result of [`Command::Transaction`].
     Transaction(TransactionAnswer),
-    /// Of [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`] and [`Command::Elapsed`]: the store's revision.
+    /// The store's revision after [`Command::Compact`], [`Command::Revoke`], [`Command::Tick`] or [`Command::Elapsed`].
     Revision(Revision),
-    /// Of [`Command::Grant`].
+    /// The result of [`Command::Grant`].
     Granted {
         /// The store's revision.
         revision: Revision,
-        /// The number of the lease.
+        /// The ID of the new lease.
         lease: LeaseId,
-        /// How long it lasts after the last renewal: what was asked for, or the least there is.
+        /// The granted TTL, in seconds: the requested TTL, raised to the minimum of 2 s.
         ttl_seconds: u64,
     },
-    /// Of [`Command::Renew`].
+    /// The result of [`Command::Renew`].
     Renewed {
         /// The store's revision.
         revision: Revision,
-        /// How long each lease lasts now; 0 if it has ended.
+        /// The TTL of each lease, in seconds, in the order of the request. 0 for a lease that has expired.
         ttls_seconds: Vec<u64>,
     },
 }

@@ -1,4 +1,4 @@
-//! [`Condition`]: what must hold for a transaction to succeed.
+//! [`Condition`]: a comparison that guards a transaction (etcd's `Compare`).
 
 use std::cmp::Ordering;
 
@@ -9,7 +9,7 @@ use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::revision::Revision;
 
-/// A comparison that must hold for each key of a range. A range without keys is compared like one missing key.
+/// A comparison that must hold for each key of a range. A range without keys is treated as a single missing key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Condition {
     pub(crate) range: KeyRange,
@@ -17,62 +17,62 @@ pub struct Condition {
     pub(crate) relation: Relation,
 }
 
-/// What is compared, and with what. For a missing key each number is 0, and no comparison of its value holds.
+/// The property of a key that is compared, with the operand. For a missing key each number is 0, and every value comparison fails.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Property {
-    /// How often the key was put since it was created.
+    /// The number of puts since the key was created.
     Version(i64),
-    /// When it was created.
+    /// The revision that created the key.
     CreateRevision(i64),
-    /// When it was put last.
+    /// The revision of the key's last put.
     ModRevision(i64),
-    /// Its value.
+    /// The key's value.
     Value(Bytes),
-    /// The number of its lease, 0 without one.
+    /// The ID of the key's lease, or 0 for no lease.
     Lease(i64),
 }
 
-/// How the key's property must relate to the one given.
+/// The comparison operator of a [`Condition`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Relation {
-    /// The same.
+    /// The property equals the operand.
     Equal,
-    /// Anything else.
+    /// The property differs from the operand.
     NotEqual,
-    /// More.
+    /// The property is greater than the operand.
     Greater,
-    /// Less.
+    /// The property is less than the operand.
     Less,
 }
 
 impl Condition {
-    /// Each key of the range has a property in this relation to the one given.
+    /// Creates a condition that compares `property` of each key in `range` by `relation`.
     pub fn new(range: impl Into<KeyRange>, relation: Relation, property: Property) -> Self {
         Self { range: range.into(), property, relation }
     }
 
-    /// There is no such key.
+    /// Creates a condition that holds if `range` contains no key.
     pub fn missing(range: impl Into<KeyRange>) -> Self {
         Self::new(range, Relation::Equal, Property::Version(0))
     }
 
-    /// There is such a key.
+    /// Creates a condition that holds if `range` contains a key.
     pub fn exists(range: impl Into<KeyRange>) -> Self {
         Self::new(range, Relation::Greater, Property::Version(0))
     }
 
-    /// The key was put last in this revision.
+    /// Creates a condition that holds if the `mod_revision` of each key in `range` equals `revision`.
     pub fn unchanged_since(range: impl Into<KeyRange>, revision: Revision) -> Self {
         Self::new(range, Relation::Equal, Property::ModRevision(signed(revision.0)))
     }
 
-    /// The key has this value.
+    /// Creates a condition that holds if each key in `range` has `value`.
     pub fn value(range: impl Into<KeyRange>, value: impl Into<Bytes>) -> Self {
         Self::new(range, Relation::Equal, Property::Value(value.into()))
     }
 
-    /// Whether it holds for this key, which may be missing.
+    /// Evaluates the condition for a single key. `None` is a missing key.
     pub(crate) fn holds_for(&self, pair: Option<&KeyValue>) -> bool {
         let of = |number: fn(&KeyValue) -> u64| pair.map_or(0, |pair| signed(number(pair)));
         let order = match &self.property {

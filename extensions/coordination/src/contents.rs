@@ -1,4 +1,4 @@
-//! [`Contents`]: the keys, now and at each revision since the last compaction.
+//! [`Contents`]: the multi-version (MVCC) key-value map.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -16,10 +16,10 @@ use crate::range_query::{Detail, RangeAnswer, RangeQuery, Selection};
 use crate::refusal::Refusal;
 use crate::revision::Revision;
 
-/// The keys, now and at each revision since the last compaction. Cloning is cheap: both sides share what neither changes. So a read clones it
-/// where commands are applied, and searches it elsewhere.
+/// The keys of a store at every revision since the last compaction.
 ///
-/// Each change is kept once, with what was there before it: reads of earlier revisions, watches and previous values all come from there.
+/// Cloning is cheap, because clones share structure. A read therefore clones the contents on the apply path and searches the clone elsewhere.
+/// Each change is stored once, with the previous value. Historical reads, watches and previous values all use that record.
 #[derive(Clone, Debug)]
 pub struct Contents {
     revision: Revision,
@@ -27,13 +27,14 @@ pub struct Contents {
     compacted: Revision,
     keys: OrdMap<Bytes, Arc<KeyValue>>,
     history: History,
-    /// What a key was before each revision that replaced or deleted it. A key that was only created needs no entry: its own revision tells.
+    /// The previous value of a key, by key and by the revision that replaced or deleted it. A creation needs no entry: the key's own
+    /// `mod_revision` identifies it.
     replaced: OrdMap<(Bytes, Revision), Arc<KeyValue>>,
-    /// How many changes of the oldest revision have no such entry any more.
+    /// Number of events of the oldest revision in `history` that were already removed from `replaced`.
     reclaimed: usize,
-    /// The bytes of all keys and values.
+    /// Total size of the current keys and values.
     live_bytes: u64,
-    /// The bytes of all that was replaced or deleted and can still be read.
+    /// Total size of the replaced and deleted keys and values that are not reclaimed yet.
     history_bytes: u64,
     digest: u64,
 }
@@ -54,42 +55,42 @@ impl Default for Contents {
     }
 }
 
-/// Reading.
+/// Reads.
 impl Contents {
-    /// The newest revision.
+    /// Returns the current revision.
     pub const fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The oldest revision that can be read.
+    /// Returns the compaction revision, which is the oldest revision that can be read.
     pub const fn compacted(&self) -> Revision {
         self.compacted
     }
 
-    /// The bytes of all keys and values.
+    /// Returns the total size of the current keys and values, in bytes.
     pub const fn live_bytes(&self) -> u64 {
         self.live_bytes
     }
 
-    /// The bytes of earlier keys and values that are kept for reads of earlier revisions. A compaction frees them, little by little.
+    /// Returns the size of the old keys and values that are kept for historical reads, in bytes. A compaction frees them incrementally.
     pub const fn history_bytes(&self) -> u64 {
         self.history_bytes
     }
 
-    /// The same for equal contents.
+    /// Returns a hash of the current keys, the revision and the compaction revision.
     pub(crate) const fn digest(&self) -> u64 {
         self.digest.wrapping_add(self.revision.0).wrapping_add(self.compacted.0 << 32)
     }
 
-    /// The key with its value.
+    /// Returns the current value and metadata of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&Arc<KeyValue>> {
         self.keys.get(key)
     }
 
-    /// Reads keys.
+    /// Executes a range query.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`] or [`Refusal::Future`] if the revision asked for cannot be read.
+    /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeAnswer, Refusal> {
         let Selection { revision, pairs, has_more, count } =
             self.select(query, u64::MAX)?.unwrap_or_default();
@@ -103,15 +104,15 @@ impl Contents {
         Ok(RangeAnswer { revision, pairs: pairs.collect(), has_more, count })
     }
 
-    /// Like [`range`](Self::range), for servers: it copies nothing, and gives up with `None` once it has looked at more than so many keys.
-    /// Then search again where nobody waits.
+    /// Executes a range query without copying keys or values, for servers. Returns `None` after scanning more than `keys_max` keys. The
+    /// caller can then repeat the query off the latency-critical path.
     ///
     /// # Errors
     /// As [`range`](Self::range).
     pub fn select(&self, query: &RangeQuery, keys_max: u64) -> Result<Option<Selection>, Refusal> {
         self.check_readable(query.revision)?;
         let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        // Without an order of its own the first ones suffice, and one more, which tells whether there are any.
+        // In key order, `limit` pairs suffice, plus 1 to detect `has_more`.
         let collected = if query.order.is_none() { limit.saturating_add(1) } else { usize::MAX };
         let (mut seen, mut count, mut pairs) = (0, 0, Vec::new());
         let visited = self.visit_while(&query.range, query.revision.unwrap_or(self.revision), |pair| {
@@ -135,8 +136,10 @@ impl Contents {
         Ok(Some(Selection { revision: self.revision, pairs, has_more, count }))
     }
 
-    /// Reads the first keys that a query asks for, until they take so many bytes, and says whether there are more. For long lists: further
-    /// pages of the same contents continue behind the last key, and none looks at what follows. The order is always that of the keys.
+    /// Returns the first page of a range query, and whether more keys follow. The page ends once it reaches `bytes_max` or the query's limit.
+    ///
+    /// Pages are always in key order, and the scan stops at the end of the page. For the next page, query the same contents from after the
+    /// last key.
     ///
     /// # Errors
     /// As [`range`](Self::range).
@@ -160,7 +163,7 @@ impl Contents {
         Ok((found, more.is_break()))
     }
 
-    /// A number that differs for different keys at this revision, by which people compare replicas. It looks at every key.
+    /// Returns a hash of all keys at `revision`, with which operators compare replicas. Scans every key.
     ///
     /// # Errors
     /// As [`range`](Self::range).
@@ -181,7 +184,7 @@ impl Contents {
         }
     }
 
-    /// Calls `each` with the keys of the range at this revision, in their order.
+    /// Calls `each` for every key of `range` at `revision`, in key order.
     pub(crate) fn visit(&self, range: &KeyRange, revision: Revision, mut each: impl FnMut(&Arc<KeyValue>)) {
         let _ = self.visit_while(range, revision, |pair| {
             pair.into_iter().for_each(&mut each);
@@ -189,7 +192,7 @@ impl Contents {
         });
     }
 
-    /// Like [`visit`](Self::visit), until `each` breaks. It also gets each key that exists at another revision only, as `None`.
+    /// Calls `each` for every key of `range` at `revision` until `each` breaks. A key that exists only at other revisions is passed as `None`.
     pub(crate) fn visit_while(
         &self,
         range: &KeyRange,
@@ -203,7 +206,7 @@ impl Contents {
         if revision >= self.revision {
             return live.try_for_each(|pair| each(Some(pair)));
         }
-        // Keys that were replaced or deleted, in the order of all keys.
+        // Merge the replaced and deleted keys with the current keys, in key order.
         let mut changed = self.changed_from(Included((range.start.clone(), Revision::ZERO)), range);
         while let Some(key) = changed {
             while let Some(unchanged) = live.next_if(|pair| pair.key < key) {
@@ -212,7 +215,7 @@ impl Contents {
             let now = live.next_if(|pair| pair.key == key);
             match self.replaced_from(&key, revision.next()).or(now) {
                 Some(pair) => each(if_put_by(pair, revision))?,
-                // Transactions count these, and replicas differ in how much they have reclaimed from before the compaction.
+                // Transactions count scanned keys. Skip keys from before the compaction, because replicas reclaim those at different times.
                 None if self.replaced_from(&key, self.compacted).is_some() => each(None)?,
                 None => {}
             }
@@ -221,7 +224,7 @@ impl Contents {
         live.try_for_each(|pair| each(if_put_by(pair, revision)))
     }
 
-    /// The next key of the range that was replaced or deleted since the last compaction.
+    /// Returns the first key of `range`, starting at `from`, that has an entry in `replaced`.
     fn changed_from(&self, from: std::ops::Bound<(Bytes, Revision)>, range: &KeyRange) -> Option<Bytes> {
         let ((key, _), _) = self.replaced.range((from, Unbounded)).next()?;
         let is_within = match &range.end {
@@ -232,37 +235,37 @@ impl Contents {
         is_within.then(|| key.clone())
     }
 
-    /// What the key was before it was first replaced or deleted from this revision on.
+    /// Returns the value that `key` had before its first replacement or deletion at or after revision `first`.
     fn replaced_from(&self, key: &Bytes, first: Revision) -> Option<&Arc<KeyValue>> {
         let ((found, _), before) = self.replaced.range((key.clone(), first)..).next()?;
         (found == key).then_some(before)
     }
 
-    /// How many changes it can find by their key.
+    /// Returns the number of entries in `replaced`.
     #[cfg(test)]
     pub(crate) fn kept_changes(&self) -> usize {
         self.replaced.len()
     }
 
-    /// The changes from this revision on, each revision's in the order in which they were made.
+    /// Returns the events of each revision from `first` on, in the order of execution.
     pub(crate) fn changes_from(&self, first: Revision) -> impl Iterator<Item = (Revision, &Arc<[Event]>)> {
         self.history.since(first.max(self.compacted))
     }
 
-    /// It may begin before the last compaction.
+    /// Returns the history, which may still include compacted revisions.
     pub(crate) const fn history(&self) -> &History {
         &self.history
     }
 }
 
-/// The key, unless it was put after this revision.
+/// Returns `pair` unless it was put after `revision`.
 fn if_put_by(pair: &Arc<KeyValue>, revision: Revision) -> Option<&Arc<KeyValue>> {
     (pair.mod_revision <= revision).then_some(pair)
 }
 
-/// Changing. What is changed belongs to the next revision, which [`commit`](Self::commit) begins.
+/// Writes. Each write belongs to the next revision, which [`commit`](Self::commit) makes current.
 impl Contents {
-    /// Puts a key. `content` chooses its value and lease, given what the key has been until now.
+    /// Puts `key`. `content` computes the new value and lease from the previous key-value pair.
     pub(crate) fn put(
         &mut self,
         key: &Bytes,
@@ -276,7 +279,7 @@ impl Contents {
             self.place(now.clone());
             return Event { now, before: None, is_delete: false };
         };
-        // All versions share the bytes of the key, so a search among them finds those in the processor's cache.
+        // All versions share the key's buffer, so a search among them hits the CPU cache.
         let ((value, lease), key) = (content(Some(held)), held.key.clone());
         let now = Arc::new(KeyValue { key, value, mod_revision, version: held.version + 1, lease, ..**held });
         let before = std::mem::replace(held, now.clone());
@@ -293,13 +296,13 @@ impl Contents {
         Some(Event { now, before: Some(before), is_delete: true })
     }
 
-    /// Makes these changes the next revision, if there are any.
+    /// Records `events` as the next revision. Does nothing if `events` is empty.
     pub(crate) fn commit(&mut self, events: Vec<Event>) {
         if events.is_empty() {
             return;
         }
         self.revision = self.revision.next();
-        // Backwards: of several changes of a key, the first one knows what was there before the revision.
+        // In reverse, so that the first event of a key wins: only that event has the value from before the revision.
         for event in events.iter().rev() {
             if let Some(before) = &event.before {
                 self.replaced.insert((before.key.clone(), self.revision), before.clone());
@@ -309,7 +312,7 @@ impl Contents {
         self.history.push(self.revision, events.into());
     }
 
-    /// Refuses reads before this revision from now on. [`reclaim`](Self::reclaim) frees their memory.
+    /// Makes revisions below `revision` unreadable. [`reclaim`](Self::reclaim) frees their memory later.
     pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Refusal> {
         self.check_readable(Some(revision))?;
         if revision == self.compacted {
@@ -319,7 +322,7 @@ impl Contents {
         Ok(())
     }
 
-    /// Forgets up to so many changes from before the last compaction. So none of the commands that call this takes long.
+    /// Frees up to `changes_max` compacted events. The limit bounds the latency of the calling command.
     pub(crate) fn reclaim(&mut self, changes_max: usize) {
         let mut left = changes_max;
         while left > 0
@@ -341,7 +344,7 @@ impl Contents {
         }
     }
 
-    /// Puts a key as a snapshot holds it.
+    /// Inserts `pair` unchanged and without an event, for restores and imports.
     pub(crate) fn place(&mut self, pair: Arc<KeyValue>) {
         self.count(&pair);
         if let Some(before) = self.keys.insert(pair.key.clone(), pair) {
@@ -359,7 +362,7 @@ impl Contents {
         self.digest = self.digest.wrapping_sub(gone.digest());
     }
 
-    /// Continues at this revision, as a snapshot does.
+    /// Sets the current revision and the compaction revision, for restores and imports.
     pub(crate) fn set_revisions(&mut self, revision: Revision, compacted: Revision) {
         (self.revision, self.compacted) = (revision, compacted);
     }

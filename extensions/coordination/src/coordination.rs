@@ -1,4 +1,4 @@
-//! [`Coordination`]: the store of a running node, as services use it.
+//! [`Coordination`]: the client API of the store on a running node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use crate::{
     TransactionAnswer, Watches,
 };
 
-/// How long the lease of a lock or a leadership lasts without its holder, unless the holder brings one.
+/// TTL of the lease that [`Coordination::lock`] and [`Coordination::elect`] create.
 const HELD: Duration = Duration::from_secs(10);
 
-/// The store of a running node, on any engine, leader or not. Cheap to clone.
+/// A handle to the store on a running node. Works with any engine, on leaders and followers. Cloning is cheap.
 ///
 /// ```no_run
 /// use quorate_coordination::{Coordination, Store};
@@ -35,11 +35,11 @@ const HELD: Duration = Duration::from_secs(10);
 /// # Ok(()) }
 /// ```
 ///
-/// While one exists, it lets the time of leases pass and compacts the history: every state of the last five minutes can be read.
+/// While a handle exists, a background task advances the lease clock and compacts the history. The last 5 minutes of history stay readable.
 ///
 /// # Errors
 ///
-/// Every request ends with its answer or an [`Error`], which says whether it may have happened.
+/// Every request returns a response or an [`Error`]. The error indicates whether the request may have been applied.
 #[derive(Clone, Debug)]
 pub struct Coordination {
     shared: Arc<Shared>,
@@ -59,7 +59,7 @@ impl Drop for Shared {
 }
 
 impl Coordination {
-    /// Uses this node. It runs for as long as this, or a guard made by it, exists.
+    /// Creates a handle for `node`. The node keeps running while a handle, or a lease or lock created from it, exists.
     ///
     /// # Errors
     /// [`Error::NoRuntime`] outside of a tokio runtime.
@@ -72,7 +72,7 @@ impl Coordination {
         Ok(Self { shared: Arc::new(Shared { node, runtime, upkeep }) })
     }
 
-    /// The node.
+    /// Returns the underlying node.
     pub fn node(&self) -> &Node<Store> {
         &self.shared.node
     }
@@ -84,18 +84,18 @@ impl Coordination {
         Ok(found.map(Arc::unwrap_or_clone))
     }
 
-    /// Reads many keys, or an earlier revision, linearizably.
+    /// Executes a linearizable range query, which may read an earlier revision.
     pub async fn range(&self, query: RangeQuery) -> Result<RangeAnswer, Error> {
         let contents = self.node().read(|store| store.contents().clone()).await?;
         Ok(contents.range(&query)?)
     }
 
-    /// Gives a key a value, and no lease. [`Lease::put`] gives it one. Returns the revision of the change.
+    /// Puts a key without a lease, and returns the revision of the change. Use [`Lease::put`] to attach a lease.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Revision, Error> {
         Ok(self.transaction(Transaction::new().then(Put::new(key, value))).await?.revision)
     }
 
-    /// Deletes keys, and returns how many there were.
+    /// Deletes the keys in `range`, and returns their number.
     pub async fn delete(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
         let answer = self.transaction(Transaction::new().then(Delete::new(range))).await?;
         match answer.answers.first() {
@@ -104,7 +104,7 @@ impl Coordination {
         }
     }
 
-    /// Checks conditions and carries out operations, as one step.
+    /// Executes a transaction atomically.
     pub async fn transaction(&self, transaction: Transaction) -> Result<TransactionAnswer, Error> {
         match self.execute(Command::Transaction(transaction)).await? {
             Done::Transaction(answer) => Ok(answer),
@@ -112,68 +112,69 @@ impl Coordination {
         }
     }
 
-    /// Follows every change of some keys: from this revision on, or without one from now on.
+    /// Watches every change in `range`, starting at revision `first`, or after the current revision if `first` is `None`.
     ///
-    /// To follow what a read has shown, continue with the revision after that of its answer. To follow values and not changes,
-    /// [`observe`](Self::observe) a key.
+    /// To continue from a read, pass the revision after that of the read's response. If only the latest value of a key matters, use
+    /// [`observe`](Self::observe).
     pub async fn watch(
         &self,
         range: impl Into<KeyRange>,
         first: Option<Revision>,
     ) -> Result<Subscription, Error> {
         let range = range.into();
-        // A member that has just started has to catch up first.
+        // A linearizable read makes a restarted member catch up first.
         let (watches, newest) =
             self.node().read(|store| (store.watches(), store.contents().revision())).await?;
         let watch = watches.watch(range, Some(first.unwrap_or_else(|| newest.next())));
         Ok(Subscription::new(self.clone(), watch))
     }
 
-    /// Follows the value of a key, beginning with the one that it has.
+    /// Observes the value of `key`, starting with the current value.
     pub fn observe(&self, key: impl Into<Bytes>) -> Observer {
         Observer::new(self.clone(), KeyRange::key(key))
     }
 
-    /// Takes a lease, and renews it in the background until it is dropped. Keys that are put with it end with it.
+    /// Grants a lease, and renews it in the background until it is dropped. Keys attached to the lease are deleted when it ends.
     ///
-    /// `ttl` is how long it lasts without renewal, in whole seconds and at least 2. Ten or more outlast a change of leader.
+    /// `ttl` is rounded up to whole seconds, and to at least 2 s. A TTL of 10 s or more survives a leader change.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Lease::take(self.clone(), ttl).await
     }
 
-    /// Waits until no other client holds this lock. Clients get it in the order of their requests. Dropping the future gives the place in the queue up.
+    /// Acquires the lock `name`, waiting while another client holds it. Waiters are served in request order. Dropping the future leaves the queue.
     ///
-    /// The lock lasts 10 s without its holder; [`Lease::lock`] takes a lease of your own.
+    /// The lock's lease has a TTL of 10 s. Use [`Lease::lock`] to supply your own lease.
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {
         self.lease(HELD).await?.lock(name).await
     }
 
-    /// Campaigns, and waits until it is elected: candidates lead in the order in which they came. `value` tells others who leads. Dropping
-    /// the future withdraws the candidate.
+    /// Campaigns in the election `name`, and waits until elected. Candidates become leader in request order. Observers see `value` as the
+    /// leader's identity. Dropping the future withdraws the candidate.
     ///
-    /// A leadership lasts 10 s without its leader; [`Lease::elect`] takes a lease of your own.
+    /// The leadership's lease has a TTL of 10 s. Use [`Lease::elect`] to supply your own lease.
     pub async fn elect(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         self.lease(HELD).await?.elect(name, value).await
     }
 
-    /// Follows who leads, beginning with the present leader: the value that it was elected with, or proclaimed since.
+    /// Observes the leader of the election `name`, starting with the current leader. Yields the value that the leader campaigned with or last
+    /// proclaimed.
     pub fn observe_leader(&self, name: impl Into<Bytes>) -> Observer {
         Observer::new(self.clone(), KeyRange::prefix(queue_of(&name.into())))
     }
 }
 
-/// What the guards need.
+/// Helpers for leases, locks and observers.
 impl Coordination {
     pub(crate) async fn execute(&self, command: Command) -> Result<Done, Error> {
         Ok(self.node().propose(command).await??)
     }
 
-    /// What this member has applied, and a way to follow it from there.
+    /// Returns this member's applied contents, read at `level`, and the handle for watching later changes.
     pub(crate) async fn applied(&self, level: ReadLevel) -> Result<(Contents, Watches), Error> {
         Ok(self.node().read_at(level, |store| (store.contents().clone(), store.watches())).await?)
     }
 
-    /// Carries on when its caller does not.
+    /// Spawns `work` on the handle's runtime, so that it survives cancellation of the caller.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -182,10 +183,10 @@ impl Coordination {
     }
 }
 
-/// Whatever this member has applied, without asking anybody.
+/// Read level for this member's applied state, without contacting other members.
 pub(crate) const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
-/// What the keys of a lock's or an election's queue begin with, as etcd's clients have it.
+/// Returns the key prefix of the queue of a lock or an election, compatible with etcd's clients.
 pub(crate) fn queue_of(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }

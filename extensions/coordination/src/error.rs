@@ -1,4 +1,4 @@
-//! [`Error`]: why a request to [`Coordination`](crate::Coordination) failed.
+//! [`Error`]: the errors of [`Coordination`](crate::Coordination).
 
 use std::fmt;
 
@@ -6,32 +6,32 @@ use thiserror::Error;
 
 use crate::refusal::Refusal;
 
-/// A request failed, or its outcome is unknown.
+/// The error of a request that failed or has an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The store refused it. **It did not happen.**
+    /// The store rejected the request. **The request was not applied.**
     #[error("{0}; it did not happen")]
     Refused(#[from] Refusal),
-    /// The node gave no answer. [`Error::may_have_happened`] tells whether it may have happened.
+    /// The node returned an error. Check [`Error::may_have_happened`] to see whether the request may have been applied.
     #[error(transparent)]
     Node(#[from] consensus_api::Error),
-    /// The lock, the leadership or the place in its queue is gone: the lease has ended, or someone deleted the key. **It did not happen.**
+    /// The lock, leadership or queue position was lost, because its lease ended or its key was deleted. **The request was not applied.**
     #[error(
         "{key} is no longer held: its lease has ended or its key was deleted; it did not happen, ask for it anew"
     )]
     Lost {
-        /// The key that stood for it.
+        /// The queue key of the lock or leadership.
         key: String,
     },
-    /// There is no tokio runtime.
+    /// [`Coordination::new`](crate::Coordination::new) was called outside a tokio runtime.
     #[error(
         "`Coordination::new` must be called within a tokio runtime: call it from an async function, or enter one first"
     )]
     NoRuntime,
 }
 
-/// A `main` that returns an error prints it with `Debug`, so that shows cause and remedy, too.
+/// Delegates to `Display`, because `main` prints a returned error with `Debug`.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -39,12 +39,12 @@ impl fmt::Debug for Error {
 }
 
 impl Error {
-    /// Whether the request may have been carried out, or may still be.
+    /// Returns true if the request may have been applied, or may still be applied.
     pub const fn may_have_happened(&self) -> bool {
         matches!(self, Self::Node(error) if error.may_have_happened())
     }
 
-    /// An answer that belongs to no such request.
+    /// Returns the error for a response whose variant does not match the request.
     pub(crate) const fn foreign_answer() -> Self {
         Self::Node(consensus_api::Error::OutcomeUnknown { reason: "the store answered another request" })
     }

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use crate::key_value::KeyValue;
 
-/// A change of one key, with what was there before.
+/// A change of a single key, with the previous value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// The key after the change. After a delete it has only the key and, as `mod_revision`, the revision of the delete.
+    /// The key-value pair after the change. For a delete, only `key` and `mod_revision` (the revision of the delete) are set.
     pub now: Arc<KeyValue>,
-    /// The key before the change, unless the change created it.
+    /// The key-value pair before the change. `None` if the change created the key.
     pub before: Option<Arc<KeyValue>>,
     /// Whether the key was deleted.
     pub is_delete: bool,
 }
 
 impl Event {
-    /// The bytes of the key and its value before the change.
+    /// Returns the size of the previous key and value, in bytes.
     pub(crate) fn bytes_before(&self) -> u64 {
         self.before.as_ref().map_or(0, |before| before.bytes())
     }

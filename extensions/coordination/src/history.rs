@@ -1,4 +1,4 @@
-//! [`History`]: the changes of consecutive revisions.
+//! [`History`]: the event log of the store, indexed by revision.
 
 use std::sync::Arc;
 
@@ -7,18 +7,18 @@ use imbl::Vector;
 use crate::event::Event;
 use crate::revision::Revision;
 
-/// The changes of consecutive revisions. Cloning is cheap.
+/// The events of consecutive revisions. Cloning is cheap.
 ///
-/// No revision is without changes, so a vector finds each by its number. A map would take three times the memory.
+/// Every revision has events, so a vector can be indexed by revision. A map would take 3 times the memory.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct History {
-    /// The revision of the first changes.
+    /// The revision of `changes[0]`.
     oldest: Revision,
     changes: Vector<Arc<[Event]>>,
 }
 
 impl History {
-    /// Appends the revision after the last one.
+    /// Appends the events of `revision`, which must directly follow the last revision.
     pub(crate) fn push(&mut self, revision: Revision, events: Arc<[Event]>) {
         if self.changes.is_empty() {
             self.oldest = revision;
@@ -26,8 +26,8 @@ impl History {
         self.changes.push_back(events);
     }
 
-    /// Comes to hold what `ahead` does, which is this history after some more commands. It takes only the difference: after a clone, the
-    /// next change of `ahead` would copy a whole chunk of revisions.
+    /// Updates this history to equal `ahead`, a later state of the same history. Copies only the difference: after a clone, the next write
+    /// to `ahead` would copy a whole chunk of revisions.
     pub(crate) fn follow(&mut self, ahead: &Self) {
         if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end()) {
             return self.clone_from(ahead);
@@ -38,7 +38,7 @@ impl History {
         }
     }
 
-    /// The revision after the last one.
+    /// Returns the revision after the last stored revision.
     fn end(&self) -> Revision {
         Revision(self.oldest.0.saturating_add(self.changes.len() as u64))
     }
@@ -52,7 +52,7 @@ impl History {
         self.oldest = self.oldest.next();
     }
 
-    /// The changes from this revision on, as far as they are kept.
+    /// Returns the stored events of each revision from `first` on.
     pub(crate) fn since(&self, first: Revision) -> impl Iterator<Item = (Revision, &Arc<[Event]>)> {
         let skipped = usize::try_from(first.0.saturating_sub(self.oldest.0)).unwrap_or(usize::MAX);
         let revision = |at: usize| Revision(self.oldest.0.saturating_add(at as u64));

@@ -1,38 +1,38 @@
-//! [`KeyRange`]: the keys that a request concerns.
+//! [`KeyRange`]: a single key or an interval of keys.
 
 use std::ops::Bound;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Consecutive keys, compared as bytes.
+/// A range of keys in bytewise order.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct KeyRange {
     pub(crate) start: Bytes,
     pub(crate) end: End,
 }
 
-/// Where a range ends.
+/// The upper bound of a [`KeyRange`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) enum End {
-    /// After its first key.
+    /// The range contains only its start key.
     Start,
-    /// Before this key.
+    /// An exclusive bound.
     Before(Bytes),
-    /// It does not.
+    /// Unbounded.
     Open,
 }
 
 impl KeyRange {
-    /// This key alone.
+    /// Creates a range of a single key.
     pub fn key(key: impl Into<Bytes>) -> Self {
         Self { start: key.into(), end: End::Start }
     }
 
-    /// All keys that begin with these bytes.
+    /// Creates the range of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let start = prefix.into();
-        // The first key behind them has the last byte that can grow one higher, and nothing after it.
+        // The exclusive end is the prefix up to its last byte below 0xff, with that byte incremented.
         let end = start.iter().rposition(|byte| *byte < u8::MAX).map_or(End::Open, |last| {
             let mut end = start[..=last].to_vec();
             end[last] += 1;
@@ -41,27 +41,27 @@ impl KeyRange {
         Self { start, end }
     }
 
-    /// All keys from `start` on, without `end`.
+    /// Creates the range from `start` (inclusive) to `end` (exclusive).
     pub fn between(start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
         Self { start: start.into(), end: End::Before(end.into()) }
     }
 
-    /// All keys from this one on.
+    /// Creates the range of all keys at or above `start`.
     pub fn starting_at(start: impl Into<Bytes>) -> Self {
         Self { start: start.into(), end: End::Open }
     }
 
-    /// All keys.
+    /// Creates the range of all keys.
     pub fn all() -> Self {
         Self::starting_at(Bytes::new())
     }
 
-    /// Whether it can hold no key.
+    /// Returns true if the range can contain no key.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.start)
     }
 
-    /// Whether it holds this key.
+    /// Returns true if the range contains `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
             End::Start => key == self.start,
@@ -70,7 +70,7 @@ impl KeyRange {
         }
     }
 
-    /// Where it begins and ends. One that [is empty](Self::is_empty) may end before it begins.
+    /// Returns the lower and upper bounds. The upper bound of an [empty](Self::is_empty) range may be below its lower bound.
     pub fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         let end = match &self.end {
             End::Start => Bound::Included(&self.start[..]),
@@ -81,21 +81,21 @@ impl KeyRange {
     }
 }
 
-/// This key alone.
+/// Creates a range of a single key.
 impl From<Bytes> for KeyRange {
     fn from(key: Bytes) -> Self {
         Self::key(key)
     }
 }
 
-/// This key alone.
+/// Creates a range of a single key.
 impl From<&'static str> for KeyRange {
     fn from(key: &'static str) -> Self {
         Self::key(key)
     }
 }
 
-/// This key alone.
+/// Creates a range of a single key.
 impl From<String> for KeyRange {
     fn from(key: String) -> Self {
         Self::key(key)

@@ -1,4 +1,4 @@
-//! [`KeyValue`]: a key with its value and history.
+//! [`KeyValue`]: a key with its value and metadata.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,30 +6,30 @@ use serde::{Deserialize, Serialize};
 use crate::lease_id::LeaseId;
 use crate::revision::Revision;
 
-/// A key, its value, and when it was changed.
+/// A key with its value, revisions and lease.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct KeyValue {
     /// The key.
     pub key: Bytes,
-    /// Its value.
+    /// The value.
     pub value: Bytes,
-    /// When the key was created. A key that was deleted and put again was created then.
+    /// The revision that created the key. A put after a delete creates the key again.
     pub create_revision: Revision,
-    /// When the key was put last.
+    /// The revision of the last put.
     pub mod_revision: Revision,
-    /// How often the key was put since it was created.
+    /// The number of puts since the key was created.
     pub version: u64,
-    /// The lease with which the key ends, if it has one.
+    /// The lease that the key is attached to. The key is deleted when the lease ends.
     pub lease: Option<LeaseId>,
 }
 
 impl KeyValue {
-    /// The bytes of the key and its value.
+    /// Returns the size of the key and value, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         (self.key.len() + self.value.len()) as u64
     }
 
-    /// A number that differs for different content, by which replicas compare their states.
+    /// Returns a hash of all fields, for comparing the states of replicas.
     pub(crate) fn digest(&self) -> u64 {
         let content = crc32c::crc32c_append(crc32c::crc32c(&self.key), &self.value);
         let lease = self.lease.map_or(0, |lease| lease.0.cast_unsigned());

@@ -1,4 +1,4 @@
-//! [`Lease`]: keys that last as long as their owner. *Patterns of Distributed Systems*, "Lease".
+//! [`Lease`]: the client side of a lease. *Patterns of Distributed Systems*, "Lease".
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,16 +21,16 @@ use crate::{
     Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Store, Transaction,
 };
 
-/// How many renewals are asked for while a lease lasts.
+/// Number of renewals that are sent per TTL.
 pub(crate) const RENEWALS: u32 = 3;
-/// The clock of timers may pause while the machine sleeps, so a longer wait is parted.
+/// Longest sleep between checks for expiry. tokio's timers may pause while the machine is suspended.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A lease that is renewed in the background until the last clone is dropped. See [`Coordination::lease`].
 ///
-/// **It is lost here before its keys are deleted.** It counts from when a renewal was asked for, and by the clock of this machine alone. Once
-/// lost it stays lost. Still, a process that was paused learns of it only when it goes on, and what it sent may arrive late. So guard what
-/// matters with a [fencing token](Lock::fencing_token).
+/// **The holder considers the lease lost before the store deletes its keys.** The TTL counts from the time at which a renewal was sent, on
+/// the local clock alone. A lost lease stays lost. However, a paused process notices the loss only when it resumes, and its earlier requests
+/// may arrive late. Protect important writes with a [fencing token](Lock::fencing_token).
 #[derive(Clone, Debug)]
 pub struct Lease {
     held: Arc<Held>,
@@ -41,7 +41,7 @@ struct Held {
     coordination: Coordination,
     id: LeaseId,
     clock: SystemClock,
-    /// Until when it certainly lasts. [`Time::ZERO`] once it was lost.
+    /// Local time until which the lease is certainly valid. [`Time::ZERO`] once the lease is lost.
     until: Arc<watch::Sender<Time>>,
     renewing: JoinHandle<()>,
     places: AtomicU64,
@@ -51,7 +51,7 @@ impl Lease {
     pub(crate) async fn take(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
         let (clock, ttl_seconds) =
             (SystemClock::new(), ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)));
-        // Until a member measures time, the store would count this lease by wall clocks.
+        // Until `MEASURE` is applied, the store would expire this lease by wall clocks.
         while !coordination.node().read_at(HERE, Store::measures_time).await? {
             match coordination.execute(Command::MEASURE).await {
                 Err(error) if !error.may_have_happened() => return Err(error),
@@ -61,7 +61,7 @@ impl Lease {
         let (asked, granted) = loop {
             let asked = clock.now();
             match coordination.execute(Command::Grant { lease: None, ttl_seconds }).await {
-                // If there is a lease now, it ends by itself.
+                // Retry. If the grant was applied, that lease expires unused.
                 Err(error) if error.may_have_happened() => {}
                 granted => break (asked, granted?),
             }
@@ -76,24 +76,24 @@ impl Lease {
         Ok(Self { held: Arc::new(held) })
     }
 
-    /// Its number.
+    /// Returns the lease ID.
     pub fn id(&self) -> LeaseId {
         self.held.id
     }
 
-    /// Gives a key a value that lasts as long as this lease.
+    /// Puts a key attached to this lease, and returns the revision of the change.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Revision, Error> {
         let put = Put::new(key, value).lease(self.id());
         Ok(self.coordination().transaction(Transaction::new().then(put)).await?.revision)
     }
 
-    /// Whether it can no longer be relied on.
+    /// Returns true if the lease may have ended, so that the holder must not rely on it.
     pub fn is_lost(&self) -> bool {
         let until = self.held.until.borrow();
         self.held.clock.now() >= *until
     }
 
-    /// Waits until it is lost.
+    /// Waits until the lease is lost.
     pub async fn lost(&self) {
         let mut changes = self.held.until.subscribe();
         while !self.is_lost() {
@@ -106,24 +106,24 @@ impl Lease {
         }
     }
 
-    /// Ends it, and deletes its keys. Dropping the last clone does the same in the background.
+    /// Revokes the lease and deletes its keys. Dropping the last clone revokes the lease in the background.
     pub async fn revoke(self) -> Result<(), Error> {
         self.held.renewing.abort();
         self.held.until.send_replace(Time::ZERO);
         revoke(self.coordination(), self.id()).await
     }
 
-    /// As [`Coordination::lock`], with this lease.
+    /// Acquires the lock `name` under this lease. See [`Coordination::lock`].
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {
         Ok(Lock::new(Place::take(self, name.into(), Bytes::new()).await?))
     }
 
-    /// As [`Coordination::elect`], with this lease.
+    /// Campaigns in the election `name` under this lease. See [`Coordination::elect`].
     pub async fn elect(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership, Error> {
         Ok(Leadership::new(Place::take(self, name.into(), value.into()).await?))
     }
 
-    /// Tells whether it is over, without keeping it.
+    /// Returns a closure that checks whether the lease is lost, without keeping the lease alive.
     pub(crate) fn is_over(&self) -> impl Fn() -> bool + Send + use<> {
         let (clock, until) = (self.held.clock, self.held.until.subscribe());
         move || clock.now() >= *until.borrow()
@@ -133,7 +133,7 @@ impl Lease {
         &self.held.coordination
     }
 
-    /// Counts the places in queues that were asked for.
+    /// Returns a sequence number that makes each queue key of this lease unique.
     pub(crate) fn next_place(&self) -> u64 {
         self.held.places.fetch_add(1, Ordering::Relaxed)
     }
@@ -144,7 +144,7 @@ impl Drop for Held {
         self.renewing.abort();
         if self.until.send_replace(Time::ZERO) > Time::ZERO {
             let (coordination, id) = (self.coordination.clone(), self.id);
-            // If this fails the lease ends by itself.
+            // If the revocation fails, the lease expires after its TTL.
             self.coordination.spawn(async move { drop(revoke(&coordination, id).await) });
         }
     }
@@ -157,8 +157,8 @@ async fn revoke(coordination: &Coordination, id: LeaseId) -> Result<(), Error> {
     }
 }
 
-/// Until when a holder relies on its lease, now that the renewal which it has `asked` for is answered: the lease `lasts` so long, or has
-/// ended. [`Time::ZERO`] if it is lost.
+/// Returns the holder's new deadline after the response to a renewal that was sent at `sent_at`, or [`Time::ZERO`] if the lease is lost.
+/// `until` is the previous deadline. `lasts` is the renewed TTL, or `None` if the store has ended the lease.
 pub(crate) fn held_until(until: Time, mut asked: Time, lasts: Option<Duration>, now: Time) -> Time {
     if mutated("lease/counted-from-the-answer") {
         asked = now;
@@ -176,8 +176,8 @@ async fn renew(
 ) {
     let mut due = interval(ttl / RENEWALS);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    due.tick().await; // at once
-    // Each is asked for although the one before is still under way: without a leader that one waits for long.
+    due.tick().await; // the first tick is immediate
+    // Renewals overlap, because a renewal that is in flight while there is no leader can block for a long time.
     let mut renewals = FuturesUnordered::new();
     loop {
         select! {
@@ -188,13 +188,13 @@ async fn renew(
             Some((asked, answer)) = renewals.next() => {
                 let Ok(Done::Renewed { ttls_seconds, .. }) = answer else { continue };
                 let lasts = (ttls_seconds != [0]).then_some(ttl);
-                // The clock is read while nobody else looks, so that a lease which was lost stays lost.
+                // Read the clock under the channel's lock, so that a lease that was observed as lost stays lost.
                 until.send_modify(|until| *until = held_until(*until, asked, lasts, clock.now()));
             }
         }
         if clock.now() >= *until.borrow() {
             until.send_replace(Time::ZERO);
-            // The store may still have it: others need not wait for its end.
+            // The store may still have the lease. Revoke it, so that waiters need not wait for its expiry.
             let _ = revoke(&coordination, id).await;
             return;
         }

@@ -1,10 +1,10 @@
-//! [`LeaseId`]: the name of a lease.
+//! [`LeaseId`]: the identifier of a lease.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a lease, above 0.
+/// The identifier of a lease. Greater than 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct LeaseId(pub i64);
 

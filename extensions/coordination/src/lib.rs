@@ -1,5 +1,5 @@
-//! A replicated store that coordinates services: who leads, who lives, what the configuration is. *Patterns of Distributed Systems*,
-//! "Consistent Core".
+//! A replicated key-value store for service coordination: leader election, service registration and configuration. *Patterns of
+//! Distributed Systems*, "Consistent Core".
 //!
 //! ```
 //! use quorate_coordination::{Coordination, Store};
@@ -15,26 +15,26 @@
 //! }
 //! ```
 //!
-//! [`Store`] is a state machine of quorate. It runs on any engine, and needs no port of its own. [`Coordination`] is the interface on a node
-//! that runs it. `docs/coordination.md` has recipes and limits.
+//! [`Store`] is a quorate state machine. It runs on any engine and needs no port of its own. [`Coordination`] is the client API on a node
+//! that runs the store. `docs/coordination.md` has recipes and limits.
 //!
-//! * **Revisions.** Each request that changes anything takes the next [`Revision`]. Every earlier state can be read until it is compacted.
-//! * **Transactions.** A [`Transaction`] checks conditions and carries out operations, with nothing in between.
-//! * **Watches.** A [`Subscription`] follows keys, from any revision on that was not compacted. It misses nothing. An [`Observer`] follows a
-//!   value.
-//! * **Leases.** A key can end with a [`Lease`] that its owner has to renew. No lease ends early, whatever a clock says.
-//! * **Locks and elections.** Each holder has a higher [fencing token](Lock::fencing_token) than the one before.
+//! * **Revisions.** Each request that changes a key creates the next [`Revision`]. Earlier revisions stay readable until they are compacted.
+//! * **Transactions.** A [`Transaction`] evaluates conditions and executes operations atomically.
+//! * **Watches.** A [`Subscription`] delivers every change of a key range, from any revision that is not compacted. An [`Observer`] delivers
+//!   the latest value of a key.
+//! * **Leases.** A key can be attached to a [`Lease`], which its owner must renew. No lease expires early, even if wall clocks are wrong.
+//! * **Locks and elections.** Each holder has a higher [fencing token](Lock::fencing_token) than the previous holder.
 //!
-//! # Without the interface
+//! # Using the store without `Coordination`
 //!
-//! A server of its own proposes [`Command`]s to a node, reads [`Contents`] and follows [`Watches`]. It runs [`keep_time`] beside its nodes.
-//! [`Export`] and [`Import`] move keys with their history to and from a store of another kind.
+//! A custom server proposes [`Command`]s to a node, reads [`Contents`] and uses [`Watches`]. It must run [`keep_time`] alongside its nodes.
+//! [`Export`] and [`Import`] move keys and their history to and from other kinds of store.
 //!
 //! # Semantics
 //!
-//! They are those of etcd, so that its users find what they know: revisions, versions, leases, the order of events, the queues of locks and
-//! elections, and which requests are refused. Differences: a lease keeps its time when another member becomes the leader, and a key that is
-//! put keeps its predecessor as long as its own history is kept.
+//! The store follows etcd's semantics for revisions, versions, leases, event order, the queues of locks and elections, and rejected requests.
+//! There are 2 differences. A lease keeps its remaining TTL across a leader change. The previous value of a put stays available for as long
+//! as the put itself is in the history.
 
 mod command;
 mod condition;
@@ -87,7 +87,7 @@ pub use transaction::touches::Touch;
 pub use transaction::{Delete, Operation, OperationAnswer, Put, Transaction, TransactionAnswer};
 pub use watch::{Changes, Watch, Watches};
 
-/// Tests the examples of this crate's page in the manual.
+/// Runs the examples in `docs/coordination.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/coordination.md")]
 struct Manual;

@@ -1,14 +1,14 @@
-//! [`Lock`] and [`Leadership`]: one holder at a time, and a number that fences off earlier ones.
+//! [`Lock`] and [`Leadership`]: mutual exclusion with fencing tokens.
 
 use bytes::Bytes;
 
 use crate::queue::Place;
 use crate::{Condition, Error, Lease, Transaction, TransactionAnswer};
 
-/// A lock that is held until this is dropped, or lost with its lease. See [`Coordination::lock`](crate::Coordination::lock).
+/// A distributed lock, held until it is dropped or its lease is lost. See [`Coordination::lock`](crate::Coordination::lock).
 ///
-/// No lock can stop a holder that was paused and does not know yet that it has lost it. So guard what the lock protects: in the store with
-/// [`transaction`](Self::transaction), elsewhere with the [fencing token](Self::fencing_token).
+/// A paused holder may keep acting after it has lost the lock. Guard writes to the store with [`transaction`](Self::transaction), and writes
+/// to other resources with the [fencing token](Self::fencing_token).
 #[derive(Debug)]
 pub struct Lock(Place);
 
@@ -17,45 +17,45 @@ impl Lock {
         Self(place)
     }
 
-    /// A number that grows with each holder. Send it along with each request to what the lock protects, which refuses a number lower than
-    /// the highest that it has seen.
+    /// Returns the fencing token, which increases with each holder. Send the token with each request to the protected resource. The
+    /// resource must reject a token below the highest token that it has seen.
     pub const fn fencing_token(&self) -> u64 {
         self.0.created.0
     }
 
-    /// Carries out a transaction if the lock is still held, as one step.
+    /// Executes a transaction atomically, provided that the lock is still held.
     ///
     /// # Errors
-    /// [`Error::Lost`] if it is not. Then nothing was changed.
+    /// [`Error::Lost`] if the lock is no longer held. Nothing was changed.
     pub async fn transaction(&self, transaction: Transaction) -> Result<TransactionAnswer, Error> {
         self.0.transaction(transaction).await
     }
 
-    /// Holds as long as the lock is held: for transactions that others carry out.
+    /// Returns a condition that holds while the lock is held, for transactions that other clients execute.
     pub fn condition(&self) -> Condition {
         self.0.condition()
     }
 
-    /// Waits until the lock is lost. Then stop what it protects.
+    /// Waits until the lock is lost. The caller must then stop using the protected resource.
     pub async fn lost(&self) {
         self.0.lost().await;
     }
 
-    /// The lease with which the lock ends.
+    /// Returns the lease that the lock is attached to.
     pub const fn lease(&self) -> &Lease {
         &self.0.lease
     }
 
-    /// Gives the lock up, and returns once the next holder can have it. Dropping it does the same in the background.
+    /// Releases the lock, and returns once the next waiter can acquire it. Dropping the lock releases it in the background.
     pub async fn release(self) -> Result<(), Error> {
         self.0.leave().await
     }
 }
 
-/// The leadership that an election gave, until this is dropped, or lost with its lease. See
+/// The leadership of an election, held until it is dropped or its lease is lost. See
 /// [`Coordination::elect`](crate::Coordination::elect).
 ///
-/// As with a [`Lock`], a leader that was paused may not know yet that another one leads.
+/// As with a [`Lock`], a paused leader may keep acting after another candidate was elected.
 #[derive(Debug)]
 pub struct Leadership(Place);
 
@@ -64,23 +64,23 @@ impl Leadership {
         Self(place)
     }
 
-    /// A number that grows with each leader. See [`Lock::fencing_token`].
+    /// Returns the fencing token, which increases with each leader. See [`Lock::fencing_token`].
     pub const fn fencing_token(&self) -> u64 {
         self.0.created.0
     }
 
-    /// Tells others a new value. [`observe_leader`](crate::Coordination::observe_leader) shows it.
+    /// Publishes a new leader value, which [`observe_leader`](crate::Coordination::observe_leader) delivers.
     ///
     /// # Errors
-    /// [`Error::Lost`] if it no longer leads.
+    /// [`Error::Lost`] if the leadership is lost.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         self.0.proclaim(value.into()).await
     }
 
-    /// Carries out a transaction if it still leads, as one step.
+    /// Executes a transaction atomically, provided that the leadership is still held.
     ///
     /// # Errors
-    /// [`Error::Lost`] if it does not. Then nothing was changed.
+    /// [`Error::Lost`] if the leadership is lost. Nothing was changed.
     pub async fn transaction(&self, transaction: Transaction) -> Result<TransactionAnswer, Error> {
         self.0.transaction(transaction).await
     }
@@ -90,12 +90,12 @@ impl Leadership {
         self.0.lost().await;
     }
 
-    /// The lease with which the leadership ends.
+    /// Returns the lease that the leadership is attached to.
     pub const fn lease(&self) -> &Lease {
         &self.0.lease
     }
 
-    /// Resigns, and returns once the next candidate can lead. Dropping it does the same in the background.
+    /// Resigns, and returns once the next candidate can be elected. Dropping the leadership resigns in the background.
     pub async fn resign(self) -> Result<(), Error> {
         self.0.leave().await
     }

@@ -1,4 +1,4 @@
-//! [`Observer`]: follows a value, whatever becomes of its history.
+//! [`Observer`]: a stream of the latest value of a key, unaffected by compaction.
 
 use node::ReadLevel;
 
@@ -7,9 +7,9 @@ use crate::{
     Contents, Coordination, Direction, Error, KeyRange, KeyValue, OrderBy, RangeQuery, Subscription,
 };
 
-/// Follows the value of a key, or who leads. See [`Coordination::observe`] and [`Coordination::observe_leader`].
+/// A stream of the values of a key, or of the leaders of an election. See [`Coordination::observe`] and [`Coordination::observe_leader`].
 ///
-/// A value that is soon replaced may be left out; the last one never is. To see each change, [`watch`](Coordination::watch).
+/// Short-lived values may be skipped, but the latest value is always delivered. Use [`watch`](Coordination::watch) to see every change.
 #[derive(Debug)]
 pub struct Observer {
     coordination: Coordination,
@@ -23,10 +23,10 @@ impl Observer {
         Self { coordination, range, has_begun: false, shown: None }
     }
 
-    /// The value: at first the one that there is, then each new one. `None` while there is none. Dropping the future loses nothing.
+    /// Returns the current value on the first call, and waits for a new value on later calls. `None` means that there is no value. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Node`] if the node has no leader at first, or has stopped.
+    /// [`Error::Node`] if there is no leader during the first call, or if the node has stopped.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         loop {
             let level = if self.has_begun { HERE } else { ReadLevel::Linearizable };
@@ -38,7 +38,7 @@ impl Observer {
             }
             let watch = watches.watch(self.range.clone(), Some(contents.revision().next()));
             match Subscription::new(self.coordination.clone(), watch).next().await {
-                // What was compacted has been replaced, too.
+                // Compacted events do not matter, because the loop reads the current value.
                 Ok(_) | Err(Error::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -46,7 +46,7 @@ impl Observer {
     }
 }
 
-/// The key that was created first: of a queue, the one whose turn it is.
+/// Returns the key of `range` with the lowest create revision. In a queue, that key belongs to the holder.
 fn oldest(contents: &Contents, range: &KeyRange) -> Result<Option<KeyValue>, Error> {
     let first = RangeQuery::new(range.clone()).order(OrderBy::CreateRevision, Direction::Ascending).limit(1);
     Ok(contents.range(&first)?.pairs.pop())

@@ -1,4 +1,4 @@
-//! [`Place`]: a place in the queue for a lock or a leadership. Whose key was created first has its turn, as with etcd's clients.
+//! [`QueueHead`]: the wait queue behind locks and elections. As in etcd's clients, the key with the lowest create revision is the holder.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ use crate::{
     Property, Put, RangeQuery, Relation, Revision, Subscription, Transaction, TransactionAnswer, Watches,
 };
 
-/// A place in a queue whose turn it is. Dropping it, or the future that waits for it, gives it up.
+/// Ownership of the first position in a queue. Dropping the value, or the future that waits for it, deletes the queue key.
 #[derive(Debug)]
 pub(crate) struct Place {
     pub(crate) lease: Lease,
     key: Bytes,
-    /// When the key was created: the fencing token.
+    /// The create revision of the queue key, used as the fencing token.
     pub(crate) created: Revision,
-    /// Gives the place up when it is dropped.
+    /// Dropping this sender makes `key_task` delete the queue key.
     stays: oneshot::Sender<()>,
     left: JoinHandle<Result<(), Error>>,
 }
 
-/// A pause before a request that failed is repeated.
+/// Backoff before a failed delete is retried.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 const RUNTIME_GONE: Error =
     Error::Node(NodeError::OutcomeUnknown { reason: "the runtime stops, and with it all that waits" });
 
 impl Place {
-    /// Queues up, and waits for its turn.
+    /// Puts a key into the queue `name`, and waits until that key is the first.
     pub(crate) async fn take(lease: &Lease, name: Bytes, value: Bytes) -> Result<Self, Error> {
         let queue = queue_of(&name);
         let own = format!("{}.{}", lease.id(), lease.next_place());
@@ -49,7 +49,7 @@ impl Place {
         Ok(place)
     }
 
-    /// What this member has applied suffices: no key ever comes before one that is there.
+    /// Waits until all earlier keys of the queue are deleted. Local reads suffice, because a new key never precedes an existing key.
     async fn wait_for_turn(&self, queue: KeyRange) -> Result<(), Error> {
         loop {
             let (contents, watches) = self.coordination().applied(HERE).await?;
@@ -79,7 +79,7 @@ impl Place {
         Error::Lost { key: String::from_utf8_lossy(&self.key).into_owned() }
     }
 
-    /// Waits until the lease is lost, the key was deleted by someone else, or the node has stopped.
+    /// Waits until the lease is lost, another client has deleted the key, or the node has stopped.
     pub(crate) async fn lost(&self) {
         let deleted = async {
             while let Ok((contents, watches)) = self.coordination().applied(HERE).await
@@ -95,13 +95,13 @@ impl Place {
         }
     }
 
-    /// Holds as long as the place does.
+    /// Returns a condition that holds while the queue key exists with its original create revision.
     pub(crate) fn condition(&self) -> Condition {
         let created = i64::try_from(self.created.0).unwrap_or(i64::MAX);
         Condition::new(self.key.clone(), Relation::Equal, Property::CreateRevision(created))
     }
 
-    /// Carries out a transaction if this place is still held.
+    /// Executes `inner` if the queue key still exists.
     pub(crate) async fn transaction(&self, inner: Transaction) -> Result<TransactionAnswer, Error> {
         let guarded = Transaction::new().when(self.condition()).then_transaction(inner);
         let TransactionAnswer { revision, succeeded, answers } =
@@ -123,14 +123,14 @@ impl Place {
         self.transaction(Transaction::new().then(put)).await.map(drop)
     }
 
-    /// Gives the place up, and returns once the next one can have its turn.
+    /// Deletes the queue key, and returns once the next waiter can proceed.
     pub(crate) async fn leave(self) -> Result<(), Error> {
         drop(self.stays);
         self.left.await.unwrap_or(Err(RUNTIME_GONE))
     }
 }
 
-/// Waits until this key is deleted after that revision. It may return earlier: the caller looks again.
+/// Waits until `key` is deleted after revision `since`. May return early, so the caller must check again.
 async fn until_deleted(
     coordination: &Coordination,
     watches: &Watches,
@@ -147,14 +147,14 @@ async fn until_deleted(
     }
 }
 
-/// What represents a place in the queue.
+/// The key, value and lease that represent a waiter in the queue.
 struct Entry {
     key: Bytes,
     value: Bytes,
     lease: LeaseId,
 }
 
-/// Puts the key, and deletes it once its place is given up. One task does both, so that a place given up early leaves no key behind.
+/// Puts the queue key, and deletes it when `released` fires. A single task does both, so that early cancellation leaks no key.
 async fn occupy(
     coordination: Coordination,
     entry: Entry,
@@ -171,7 +171,7 @@ async fn occupy(
     let _ = leaves.await;
     loop {
         match coordination.delete(entry.key.clone()).await {
-            // As long as the lease lives, the key would keep others waiting.
+            // Retry while the lease is alive, because the key would block other waiters.
             Err(Error::Node(error)) if !is_over() && !matches!(error, NodeError::Stopped { .. }) => {
                 sleep(AGAIN_AFTER).await;
             }
@@ -181,7 +181,7 @@ async fn occupy(
 }
 
 impl Entry {
-    /// Puts the key, and returns when it was created. Nobody else uses this key, so it tells whether a lost answer was a success.
+    /// Puts the key, and returns its create revision. The key is unique, so a retry after an unknown outcome can detect an earlier success.
     async fn enter(&self, coordination: &Coordination) -> Result<Revision, Error> {
         let put = Put::new(self.key.clone(), self.value.clone()).lease(self.lease);
         let enter = Transaction::new().when(Condition::missing(self.key.clone())).then(put);

@@ -1,4 +1,4 @@
-//! [`RangeQuery`]: reads keys, now or at an earlier revision.
+//! [`RangeQuery`]: a read of a key range at the current or an earlier revision.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::revision::Revision;
 
-/// A read of some keys.
+/// A read of a key range, with optional revision, limit, order and filters.
 ///
 /// ```
 /// use quorate_coordination::{KeyRange, RangeQuery, Revision};
@@ -27,45 +27,45 @@ pub struct RangeQuery {
     pub(crate) detail: Detail,
 }
 
-/// What is read of each key.
+/// The fields that a [`RangeQuery`] returns for each key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Detail {
-    /// Everything.
+    /// All fields.
     Full,
-    /// Everything but the value.
+    /// All fields except the value.
     WithoutValues,
-    /// Nothing: only how many keys there are.
+    /// No keys, only their count.
     Count,
 }
 
-/// By what the answer is sorted.
+/// The sort field of a [`RangeQuery`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum OrderBy {
-    /// The key. The default, ascending.
+    /// The key. Ascending key order is the default.
     Key,
-    /// How often it was put.
+    /// The number of puts since the key was created.
     Version,
-    /// When it was created.
+    /// The revision that created the key.
     CreateRevision,
-    /// When it was put last.
+    /// The revision of the last put.
     ModRevision,
     /// The value.
     Value,
 }
 
-/// Which end comes first.
+/// The sort direction of a [`RangeQuery`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Direction {
-    /// The lowest.
+    /// Lowest first.
     Ascending,
-    /// The highest.
+    /// Highest first.
     Descending,
 }
 
 const ANY: (Revision, Revision) = (Revision::ZERO, Revision(u64::MAX));
 
 impl RangeQuery {
-    /// Reads all of these keys as they are now.
+    /// Creates a query for all keys of `range` at the current revision.
     pub fn new(range: impl Into<KeyRange>) -> Self {
         Self {
             range: range.into(),
@@ -78,55 +78,55 @@ impl RangeQuery {
         }
     }
 
-    /// Reads them as they were at this revision.
+    /// Reads the keys as of `revision`.
     #[must_use]
     pub fn at(mut self, revision: Revision) -> Self {
         self.revision = Some(revision);
         self
     }
 
-    /// Returns at most so many, the first ones in the order asked for.
+    /// Limits the response to the first `limit` keys in the requested order.
     #[must_use]
     pub fn limit(mut self, limit: u64) -> Self {
         self.limit = Some(limit);
         self
     }
 
-    /// Sorts the answer.
+    /// Sets the sort order.
     #[must_use]
     pub fn order(mut self, by: OrderBy, direction: Direction) -> Self {
         self.order = Some((by, direction)).filter(|order| *order != (OrderBy::Key, Direction::Ascending));
         self
     }
 
-    /// Returns only keys that were put last in these revisions, both included. [`RangeAnswer::count`] counts the others too.
+    /// Keeps only keys whose `mod_revision` is in `first..=last`. [`RangeAnswer::count`] ignores this filter.
     #[must_use]
     pub fn put_within(mut self, first: Revision, last: Revision) -> Self {
         self.mod_revisions = (first, last);
         self
     }
 
-    /// Returns only keys that were created in these revisions, both included. [`RangeAnswer::count`] counts the others too.
+    /// Keeps only keys whose `create_revision` is in `first..=last`. [`RangeAnswer::count`] ignores this filter.
     #[must_use]
     pub fn created_within(mut self, first: Revision, last: Revision) -> Self {
         self.create_revisions = (first, last);
         self
     }
 
-    /// Returns less than everything.
+    /// Selects the fields to return.
     #[must_use]
     pub fn detail(mut self, detail: Detail) -> Self {
         self.detail = detail;
         self
     }
 
-    /// Whether a key that is in the range belongs to the answer.
+    /// Returns true if `pair` passes the revision filters.
     pub(crate) fn includes(&self, pair: &KeyValue) -> bool {
         let within = |(first, last), revision| first <= revision && revision <= last;
         within(self.mod_revisions, pair.mod_revision) && within(self.create_revisions, pair.create_revision)
     }
 
-    /// The order of two keys in the answer.
+    /// Compares 2 keys in the requested sort order.
     pub(crate) fn compare(&self, one: &KeyValue, other: &KeyValue) -> Ordering {
         let Some((by, direction)) = self.order else { return one.key.cmp(&other.key) };
         let ascending = match by {
@@ -143,28 +143,28 @@ impl RangeQuery {
     }
 }
 
-/// What a [`RangeQuery`] found.
+/// The response to a [`RangeQuery`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct RangeAnswer {
-    /// The store's revision. Changes after it are not in the answer, so a watch continues with the next one.
+    /// The store's revision. The response reflects no later change, so a watch can continue at the next revision.
     pub revision: Revision,
-    /// The keys.
+    /// The matching key-value pairs.
     pub pairs: Vec<KeyValue>,
-    /// Whether the limit left any out.
+    /// Whether the limit truncated `pairs`.
     pub has_more: bool,
-    /// How many keys the range holds at the revision asked for, whatever the limit says.
+    /// The number of keys in the range at the requested revision, regardless of the limit.
     pub count: u64,
 }
 
-/// Like a [`RangeAnswer`], but it shares the keys with the store: each takes 8 bytes, and has its value whatever the [`Detail`] says.
+/// A zero-copy [`RangeAnswer`]. Each pair is an 8-byte pointer into the store, and includes its value regardless of [`Detail`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Selection {
     /// The store's revision.
     pub revision: Revision,
-    /// The keys.
+    /// The matching key-value pairs.
     pub pairs: Vec<Arc<KeyValue>>,
-    /// Whether the limit left any out.
+    /// Whether the limit truncated `pairs`.
     pub has_more: bool,
-    /// How many keys the range holds at the revision asked for, whatever the limit says.
+    /// The number of keys in the range at the requested revision, regardless of the limit.
     pub count: u64,
 }

@@ -1,4 +1,4 @@
-//! [`Refusal`]: why a request was not carried out.
+//! [`Refusal`]: the reasons for which the store rejects a request.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -6,61 +6,61 @@ use thiserror::Error;
 use crate::lease_id::LeaseId;
 use crate::revision::Revision;
 
-/// Why a request changed nothing. Every replica gives the same one.
+/// The reason for which the store rejected a request. The request changed nothing, and every replica returns the same reason.
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The history before `compacted` is gone.
+    /// The requested revision was compacted.
     #[error("revision {asked} was compacted: the oldest one left is {compacted}")]
     Compacted {
-        /// What was asked for.
+        /// The requested revision.
         asked: Revision,
         /// The oldest revision that can be read.
         compacted: Revision,
     },
-    /// The store has not reached this revision.
+    /// The store has not reached the requested revision.
     #[error("revision {asked} does not exist yet: the newest one is {newest}")]
     Future {
-        /// What was asked for.
+        /// The requested revision.
         asked: Revision,
-        /// That of the store.
+        /// The store's current revision.
         newest: Revision,
     },
-    /// There is no such lease, or it has ended.
+    /// The lease does not exist or has ended.
     #[error("lease {0} does not exist or has ended")]
     NoLease(LeaseId),
-    /// There is a lease of this number.
+    /// A lease with this ID already exists.
     #[error("lease {0} exists already")]
     LeaseExists(LeaseId),
-    /// A lease cannot last so long.
+    /// The requested TTL exceeds the maximum.
     #[error("a lease lasts at most {max_seconds} seconds")]
     LeaseTooLong {
-        /// The limit.
+        /// The maximum TTL, in seconds.
         max_seconds: u64,
     },
-    /// A put keeps the value or the lease of a key that is not there.
+    /// A put keeps the value or the lease of a key that does not exist.
     #[error("the key does not exist, so a put cannot keep its value or lease")]
     NoKey,
     /// A request names an empty key.
     #[error("a key has at least one byte")]
     EmptyKey,
-    /// A transaction changes a key in two ways.
+    /// A transaction puts a key twice, or both puts and deletes a key.
     #[error("a transaction puts a key twice, or puts and deletes it")]
     ChangedTwice,
-    /// A transaction reads more than one may, because every replica carries it out. Reads outside of transactions have no such limit.
+    /// A transaction exceeds the read limits, which exist because every replica executes it. Reads outside transactions are unlimited.
     #[error(
         "a transaction reads at most {keys_max} keys and returns at most {bytes_max} bytes; read outside of it"
     )]
     ReadsTooMuch {
-        /// The most keys.
+        /// The maximum number of keys scanned.
         keys_max: u64,
-        /// The most bytes.
+        /// The maximum number of bytes returned.
         bytes_max: u64,
     },
-    /// A transaction has too many parts.
+    /// A transaction has too many conditions or operations.
     #[error("a transaction has at most {max} conditions, and {max} operations for each outcome")]
     TooLong {
-        /// The limit.
+        /// The maximum number of conditions, and of operations per branch.
         max: usize,
     },
 }

@@ -1,27 +1,27 @@
-//! [`Revision`]: the number of a change.
+//! [`Revision`]: the logical clock of the store.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a change to the store. A new store is at revision 1, and each request that changes anything takes the next one. All
-/// changes of one request have the same revision.
+/// The sequence number of a change to the store. A new store is at revision 1, and each request that changes a key increments the revision.
+/// All changes of a request share a revision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Revision(pub u64);
 
 impl Revision {
-    /// Before the first revision.
+    /// The revision before [`FIRST`](Self::FIRST).
     pub const ZERO: Self = Self(0);
-    /// That of a new store.
+    /// The revision of a new store.
     pub const FIRST: Self = Self(1);
 
-    /// The one after this.
+    /// Returns the next revision.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The one before this; zero has none, and stays.
+    /// Returns the previous revision, saturating at 0.
     #[must_use]
     pub const fn prev(self) -> Self {
         Self(self.0.saturating_sub(1))

@@ -1,4 +1,4 @@
-//! [`Subscription`]: follows changes through a running node.
+//! [`Subscription`]: a watch on a running node.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use tokio::select;
 use crate::watch::{Changes, Watch};
 use crate::{Coordination, Error, Revision};
 
-/// Follows some keys until it is dropped. See [`Coordination::watch`].
+/// A watch on a key range, active until it is dropped. See [`Coordination::watch`].
 ///
-/// It sees every change once, in order, and all changes of a revision together. A slow one delays neither others nor writes. It shows what
-/// its own member has applied, which may lag behind.
+/// Delivers every change exactly once and in order, with all changes of a revision together. A slow subscription delays neither writes nor
+/// other subscriptions. The changes come from the local member's applied state, which may lag.
 #[derive(Debug)]
 pub struct Subscription {
     coordination: Coordination,
@@ -24,11 +24,12 @@ impl Subscription {
         Self { coordination, watch }
     }
 
-    /// The next changes. Dropping the future loses none.
+    /// Waits for the next changes. Cancel safe.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`](crate::Refusal::Compacted) if changes that it has not seen are gone: read the keys anew, and watch from the
-    /// revision after that. [`Error::Node`] once the node has stopped: watch on another member, from the revision after the last one seen.
+    /// * [`Refusal::Compacted`](crate::Refusal::Compacted) if undelivered changes were compacted. Read the keys again, and watch from the
+    ///   revision after that read.
+    /// * [`Error::Node`] if the node has stopped. Watch on another member, from the revision after the last delivered revision.
     pub async fn next(&mut self) -> Result<Changes, Error> {
         let mut status = self.coordination.node().watch();
         select! {
@@ -41,7 +42,7 @@ impl Subscription {
         }
     }
 
-    /// The revision up to which it has shown everything. `None` while changes wait for it.
+    /// Returns the revision up to which all changes were delivered, or `None` while changes are pending.
     pub fn progress(&self) -> Option<Revision> {
         self.watch.progress()
     }

@@ -1,4 +1,4 @@
-//! [`keep_time`] and [`keep_history`]: what has to be done beside a node while nothing else happens.
+//! Background tasks that run alongside a node: [`keep_time`] advances the lease clock, and [`compact_periodically`] compacts the history.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use tokio::time::{Instant, sleep};
 use crate::mutation::mutated;
 use crate::{Command, LeaseClock, Store};
 
-/// How long history is kept at least.
+/// Minimum time for which history is retained.
 pub(crate) const HISTORY_KEPT: Duration = Duration::from_secs(5 * 60);
-/// What this member has applied.
+/// Read level for this member's applied state, without contacting other members.
 const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
-/// Lets time pass for leases, as long as the node runs. [`Coordination`](crate::Coordination) does it for its node. Without that, **some node
-/// needs it**, best each, or leases do not end in time:
+/// Advances the lease clock until the node stops. [`Coordination`](crate::Coordination) runs this task for its node. Without `Coordination`,
+/// **at least 1 node must run it**, and preferably every node. Otherwise leases do not expire on time.
 ///
 /// ```no_run
 /// # use quorate_coordination::{Store, keep_time};
@@ -24,41 +24,42 @@ const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 /// # }
 /// ```
 ///
-/// The leader does it for all, and another member if it does not. Without leases it does nothing. It holds the node: end that with
-/// [`Node::shutdown`], or abort this task. Propose [`Command::MEASURE`] before the first grant, or that lease counts log time at first.
+/// The leader advances the clock for the whole cluster, and a follower takes over if the leader does not. Nothing is proposed while there are
+/// no leases. The task keeps the node alive: call [`Node::shutdown`], or abort the task. Propose [`Command::MEASURE`] before the first
+/// grant, or the first lease initially counts log time.
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
     let (mut ticker, start) = (Ticker::default(), Instant::now());
     while node.status().stopped.is_none() {
         let clock = node.read_at(HERE, Store::lease_clock).await.unwrap_or_default();
         let leads = node.known_leader() == Some(node.id());
         match ticker.look(clock, start.elapsed(), leads) {
-            // If it fails there is no leader, and then no time shall pass.
+            // A failure means that there is no leader, and the lease clock must then stand still.
             Some(elapsed) => drop(node.propose(elapsed).await),
             None => sleep(Ticker::EVERY).await,
         }
     }
 }
 
-/// The decisions of [`keep_time`], without a clock or a node: for a state machine of your own that holds a [`Store`].
+/// The logic of [`keep_time`] without a clock or a node, for custom state machines that contain a [`Store`].
 #[derive(Default, Debug)]
 pub struct Ticker {
-    /// What the clock of leases shows, and when this member first saw that.
+    /// The last reading of the lease clock, and the local time at which this member first saw that reading.
     seen: Option<(u64, Duration)>,
 }
 
 impl Ticker {
-    /// How often a member looks at the clock of leases. Time passes so often while the end of a lease is near, else twice a second.
+    /// Polling interval. The lease clock advances at this interval while a lease is about to expire, and every 500 ms otherwise.
     pub const EVERY: Duration = Duration::from_millis(100);
 
-    /// Looks at [`Store::lease_clock`] on this member. `now` is its monotonic clock, read after the store. With an engine that has no
-    /// leader, each member `leads`.
+    /// Polls the ticker with this member's [`Store::lease_clock`]. `now` is the member's monotonic clock, read after the store. With a
+    /// leaderless engine, pass `true` for `leads` on every member.
     ///
-    /// If it returns a command, propose that, and look again when the request has ended. Otherwise look again after [`EVERY`](Self::EVERY).
+    /// If a command is returned, propose it and poll again when the request completes. Otherwise poll again after [`EVERY`](Self::EVERY).
     pub fn look(&mut self, clock: Option<LeaseClock>, now: Duration, leads: bool) -> Option<Command> {
         if mutated("lease/wait-begins-at-each-look") {
             self.seen = None;
         }
-        // If the clock has moved, another member keeps time.
+        // If the lease clock has advanced, another member is ticking, so restart the wait.
         let (seen, LeaseClock { now_ms, tick }) = (self.seen.take(), clock?);
         let (since_ms, since) = seen.filter(|(seen_ms, _)| *seen_ms == now_ms).unwrap_or((now_ms, now));
         let waited = now.saturating_sub(since);
@@ -70,7 +71,7 @@ impl Ticker {
     }
 }
 
-/// Compacts the history, so that it takes no more memory than the changes of `kept` to twice as long do.
+/// Compacts the history periodically, retaining between 1 and 2 times `kept` of changes.
 pub(crate) async fn keep_history<D: 'static>(node: Node<Store, D>, kept: Duration) {
     let revisions = |store: &Store| (store.contents().revision(), store.contents().compacted());
     let mut before = None;
@@ -78,7 +79,7 @@ pub(crate) async fn keep_history<D: 'static>(node: Node<Store, D>, kept: Duratio
         sleep(kept).await;
         let Ok((newest, compacted)) = node.read_at(HERE, revisions).await else { continue };
         if let Some(before) = before.replace(newest).filter(|before| *before > compacted) {
-            // If another member did it just now, this one is refused. If it fails, the next one does it.
+            // The command is rejected if another member has just compacted. After a failure, the next iteration compacts.
             let _ = node.propose(Command::Compact(before)).await;
         }
     }

@@ -1,4 +1,4 @@
-//! [`Transaction`]: conditions, and what is done if they hold or not.
+//! [`Transaction`]: conditions with a success branch and a failure branch (etcd's `Txn`).
 
 pub(crate) mod limits;
 pub(crate) mod steps;
@@ -14,8 +14,8 @@ use crate::lease_id::LeaseId;
 use crate::range_query::{RangeAnswer, RangeQuery};
 use crate::revision::Revision;
 
-/// Checks conditions and carries out operations, as one step that no other request comes between. Either all operations are carried out
-/// or none. Each sees what those before it did.
+/// An atomic, isolated request that evaluates conditions and executes the matching branch of operations. Each operation sees the writes of
+/// the earlier operations.
 ///
 /// ```
 /// use quorate_coordination::{Condition, Put, Transaction};
@@ -31,7 +31,7 @@ pub struct Transaction {
     pub(crate) failure: Vec<Operation>,
 }
 
-/// One operation of a transaction.
+/// An operation of a [`Transaction`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Operation {
@@ -41,19 +41,19 @@ pub enum Operation {
     Put(Put),
     /// Deletes keys.
     Delete(Delete),
-    /// Begins a transaction within this one. Its operations follow: those for the case that its conditions hold, then the others. So no
-    /// bytes from a client can nest deeper than the stack allows.
+    /// Starts a nested transaction. The operations of its success branch follow, then those of its failure branch. The flat encoding
+    /// prevents client input from overflowing the stack.
     Transaction {
-        /// All of them must hold, as of before the outermost transaction.
+        /// The conditions, all evaluated against the state before the outermost transaction.
         conditions: Vec<Condition>,
-        /// How many of the next operations are carried out if they do.
+        /// The number of following operations that form the success branch.
         success: u32,
-        /// How many of those after them are carried out if not.
+        /// The number of operations after the success branch that form the failure branch.
         failure: u32,
     },
 }
 
-/// Gives a key a value.
+/// An operation that sets the value of a key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Put {
     pub(crate) key: Bytes,
@@ -63,7 +63,7 @@ pub struct Put {
     pub(crate) returns_previous: bool,
 }
 
-/// The lease of a key that is put.
+/// The lease that a [`Put`] attaches its key to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum PutLease {
     None,
@@ -71,7 +71,7 @@ pub(crate) enum PutLease {
     Keep,
 }
 
-/// Deletes keys.
+/// An operation that deletes a key range.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Delete {
     pub(crate) range: KeyRange,
@@ -79,40 +79,40 @@ pub struct Delete {
 }
 
 impl Transaction {
-    /// Without conditions, what follows [`then`](Self::then) is carried out.
+    /// Creates an empty transaction. Without conditions, the operations added by [`then`](Self::then) are executed.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a condition. All must hold.
+    /// Adds a condition. The success branch is executed only if all conditions hold.
     #[must_use]
     pub fn when(mut self, condition: Condition) -> Self {
         self.conditions.push(condition);
         self
     }
 
-    /// Adds an operation for the case that the conditions hold.
+    /// Adds an operation to the success branch.
     #[must_use]
     pub fn then(mut self, operation: impl Into<Operation>) -> Self {
         self.success.push(operation.into());
         self
     }
 
-    /// Adds an operation for the case that a condition does not hold.
+    /// Adds an operation to the failure branch.
     #[must_use]
     pub fn otherwise(mut self, operation: impl Into<Operation>) -> Self {
         self.failure.push(operation.into());
         self
     }
 
-    /// Adds a whole transaction for the case that the conditions hold. Its own conditions see the state from before this one.
+    /// Adds a nested transaction to the success branch. The nested conditions see the state before the outermost transaction.
     #[must_use]
     pub fn then_transaction(mut self, inner: Self) -> Self {
         inner.append_to(&mut self.success);
         self
     }
 
-    /// Like [`then_transaction`](Self::then_transaction), for the case that a condition does not hold.
+    /// Adds a nested transaction to the failure branch. The nested conditions see the state before the outermost transaction.
     #[must_use]
     pub fn otherwise_transaction(mut self, inner: Self) -> Self {
         inner.append_to(&mut self.failure);
@@ -130,33 +130,33 @@ impl Transaction {
 }
 
 impl Put {
-    /// Gives the key this value, and no lease.
+    /// Creates a put that sets `key` to `value`, without a lease.
     pub fn new(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self { key: key.into(), value: Some(value.into()), lease: PutLease::None, returns_previous: false }
     }
 
-    /// Deletes the key when this lease ends.
+    /// Attaches the key to `lease`, so that the key is deleted when the lease ends.
     #[must_use]
     pub fn lease(mut self, lease: LeaseId) -> Self {
         self.lease = PutLease::Some(lease);
         self
     }
 
-    /// Keeps the lease that the key has. The key must exist.
+    /// Keeps the key's current lease. The key must exist.
     #[must_use]
     pub fn keep_lease(mut self) -> Self {
         self.lease = PutLease::Keep;
         self
     }
 
-    /// Keeps the value that the key has, whatever value was given. The key must exist.
+    /// Keeps the key's current value, and ignores the given value. The key must exist.
     #[must_use]
     pub fn keep_value(mut self) -> Self {
         self.value = None;
         self
     }
 
-    /// Returns what was there before.
+    /// Requests the previous key-value pair in the response.
     #[must_use]
     pub fn return_previous(mut self) -> Self {
         self.returns_previous = true;
@@ -165,12 +165,12 @@ impl Put {
 }
 
 impl Delete {
-    /// Deletes these keys.
+    /// Creates a delete of all keys in `range`.
     pub fn new(range: impl Into<KeyRange>) -> Self {
         Self { range: range.into(), returns_previous: false }
     }
 
-    /// Returns what was there before.
+    /// Requests the deleted key-value pairs in the response.
     #[must_use]
     pub fn return_previous(mut self) -> Self {
         self.returns_previous = true;
@@ -196,37 +196,37 @@ impl From<Delete> for Operation {
     }
 }
 
-/// What a transaction did.
+/// The response to a [`Transaction`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TransactionAnswer {
-    /// The store's revision after it. If it changed anything, this is the revision of the changes.
+    /// The store's revision after the transaction, which is the revision of the transaction's changes, if any.
     pub revision: Revision,
-    /// Whether its conditions held.
+    /// Whether all conditions held.
     pub succeeded: bool,
-    /// An answer for each operation that was carried out, in their order.
+    /// The response to each executed operation, in order.
     pub answers: Vec<OperationAnswer>,
 }
 
-/// What an operation of a transaction did.
+/// The response to an [`Operation`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum OperationAnswer {
-    /// The keys that were read. Their `revision` is that of the changes made so far.
+    /// The response to a range query. Its `revision` includes the transaction's earlier writes.
     Range(RangeAnswer),
-    /// A key was put. What was there before, if that was asked for.
+    /// The response to a put: the previous key-value pair, if requested.
     Put(Option<KeyValue>),
-    /// Keys were deleted.
+    /// The response to a delete.
     Delete {
-        /// How many.
+        /// The number of deleted keys.
         count: u64,
-        /// What was there before, in the order of the keys, if that was asked for.
+        /// The deleted key-value pairs in key order, if requested.
         previous: Vec<KeyValue>,
     },
-    /// A transaction within this one. Its answers follow.
+    /// The response to a nested transaction. The responses to its operations follow.
     Transaction {
-        /// Whether its conditions held.
+        /// Whether all nested conditions held.
         succeeded: bool,
-        /// How many of the next answers are its own.
+        /// The number of following responses that belong to the nested transaction.
         answers: u32,
     },
 }

@@ -1,4 +1,4 @@
-//! Names and addresses: where the seeds are, and where the other machines reach this one.
+//! Name resolution for seeds, and detection of this machine's advertised address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep};
 use crate::driver::Command;
 use crate::error::DiscoveryError;
 
-/// The name of a seed is resolved again after so long.
+/// Interval between DNS lookups of a seed.
 const RESOLVE_EVERY: Duration = Duration::from_secs(1);
-/// A machine that must find out its own address waits so long for a name to be known.
+/// Timeout for the name resolution that determines this machine's own address.
 const NAMES_MAX: Duration = Duration::from_secs(60);
 const NAMES_PAUSE: Duration = Duration::from_millis(200);
 
-/// The seeds in one form, each once. An item may be a list with commas, as it comes from an environment variable.
+/// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as in an environment variable.
 pub(crate) fn seeds(given: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<String>, DiscoveryError> {
     let mut seeds = Vec::new();
     for list in given {
@@ -35,7 +35,7 @@ pub(crate) fn seeds(given: impl IntoIterator<Item = impl AsRef<str>>) -> Result<
     Ok(seeds)
 }
 
-/// Where others reach a socket that is bound here, as an IP address and as they are to write it.
+/// Returns the address at which other machines reach a socket bound to `local`, both resolved and as the `host:port` to advertise.
 pub(crate) async fn reached_at(
     local: SocketAddr,
     advertised: Option<&str>,
@@ -46,7 +46,7 @@ pub(crate) async fn reached_at(
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
-                // On Debian, a machine's own name resolves to a loopback address, but only on that machine.
+                // On Debian, a host's own name resolves locally to a loopback address, which other machines cannot use.
                 Some(named) if named.ip().is_loopback() && !local.ip().is_loopback() => {
                     ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, named.port()))
                 }
@@ -76,7 +76,7 @@ pub(crate) async fn reached_at(
     }
 }
 
-/// The address of this machine on the way to a seed. Nothing is sent.
+/// Returns the local IP address of the route to a seed. Sends no packet.
 async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
     let (mut found, mut are_all_known) = (Vec::new(), true);
     for seed in seeds {
@@ -87,7 +87,7 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
             found.extend(socket.connect(seed).await.and_then(|()| socket.local_addr()).map(|own| own.ip()));
         }
     }
-    // A machine's own name may resolve to a loopback address, at which no other machine reaches it. It may be the only name known yet.
+    // A host's own name may resolve to loopback, and may be the only name that resolves yet. Accept loopback only once all seeds resolve.
     found
         .into_iter()
         .map(|ip| ip.to_canonical())
@@ -95,8 +95,8 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
         .filter(|ip| !ip.is_loopback() || are_all_known)
 }
 
-/// The addresses behind `host:port` that a socket at `local` can send to. A name may resolve to one machine in both families, which must
-/// not count twice.
+/// Resolves `host:port` to the addresses that a socket bound to `local` can send to. Returns a single address family, so that a dual-stack
+/// machine does not count twice.
 async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
     let mut found: Vec<SocketAddr> = lookup_host(address).await.into_iter().flatten().collect();
     // A socket at `[::]` also sends over IPv4.
@@ -108,7 +108,7 @@ async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
     found
 }
 
-/// Tells the driver the addresses of a seed, whenever they have changed.
+/// Resolves a seed periodically, and sends its addresses to the driver whenever they change.
 pub(crate) async fn follow_seed(
     seed: usize,
     name: String,
@@ -141,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn loopback_is_no_answer_while_a_seed_is_unknown() {
-        // The second one is of the other family, so it is as good as unknown.
+        // The second seed is IPv6, so an IPv4 socket treats it as unresolved.
         let seeds = ["127.0.0.1:7000", "[::1]:7000"].map(str::to_owned);
         assert_eq!(ip_towards(&seeds, ([0; 4], 7001).into()).await, None);
     }

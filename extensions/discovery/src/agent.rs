@@ -1,4 +1,4 @@
-//! [`Agent`]: what a machine does until it has a place in a cluster, and what it tells the others afterwards. It does no I/O, so the
+//! [`Agent`]: the discovery protocol of a single machine: seed probing, bootstrap, joining and gossip. The agent does no I/O, so the
 //! simulation runs the same code.
 
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ use crate::seeds::Seeds;
 use crate::state_file::State;
 use crate::version_vector::Version;
 
-/// How often a machine greets the seeds that have not answered.
+/// Interval between `Hello` messages to seeds without a known live machine.
 const HELLO_EVERY: Duration = Duration::from_millis(300);
-/// The machines at the seeds may have lost their data, while the cluster still runs elsewhere. Before a new one begins, its members have so
-/// long to resolve the seeds' names and greet them.
+/// Delay between reaching a majority of the seeds and proposing a new cluster. The seed machines may have lost their data while the cluster
+/// still runs elsewhere. The delay lets that cluster's members resolve the seeds and contact them.
 const LISTEN_FOR: Duration = Duration::from_millis(2500);
-/// How often it asks for the cluster, and to be added.
+/// Interval between requests for the bootstrap decision, and between join requests.
 const ASK_EVERY: Duration = Duration::from_millis(250);
-/// How often it looks whether a cluster can be bootstrapped.
+/// Interval between checks whether the machine can bootstrap or join a cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) struct Agent {
@@ -38,21 +38,21 @@ pub(crate) struct Agent {
     bootstrap: Bootstrap,
     seeds: Seeds,
     presence: Presence,
-    /// The node that was last said to lead, until it is asked.
+    /// The leader named by the last redirect. Cleared by the next request.
     leader: Option<NodeId>,
-    /// Since when machines have answered at a majority of the seeds.
+    /// Time since which live machines have covered a majority of the seeds.
     seeded_at: Option<Duration>,
     hello_at: Duration,
     ask_at: Duration,
     look_at: Duration,
-    /// Why it still has to wait.
+    /// The reason for which the machine is not a member yet.
     waits_for: Option<String>,
     rng: StdRng,
     outbox: Vec<(SocketAddr, Datagram)>,
     requests: Vec<(SocketAddr, JoinRequest)>,
 }
 
-/// Where a machine is, and when it started.
+/// The addresses and start time of a machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     pub(crate) endpoint: SocketAddr,
@@ -61,7 +61,7 @@ pub(crate) struct Location {
 }
 
 impl Agent {
-    /// `state` is that of this start: it is saved already.
+    /// Creates an agent. `state` must already be saved, with the counter of this start.
     pub(crate) fn new(
         state: State,
         at: Location,
@@ -102,7 +102,7 @@ impl Agent {
         agent
     }
 
-    /// To be saved before anything is sent that [`take_outbox`](Self::take_outbox) returns.
+    /// Returns the persistent state. The caller must save it before sending the datagrams from [`take_outbox`](Self::take_outbox).
     pub(crate) const fn state(&self) -> &State {
         &self.state
     }
@@ -111,7 +111,7 @@ impl Agent {
         &self.gossip
     }
 
-    /// Why this machine is not in the cluster, although it wants to be.
+    /// Returns the reason for which this machine is still waiting to become a member.
     pub(crate) fn waits_for(&self) -> Option<&str> {
         self.waits_for.as_deref().filter(|_| self.seeks_place())
     }
@@ -124,7 +124,7 @@ impl Agent {
         !self.has_place() || self.presence == Presence::Returning
     }
 
-    /// The name of a seed was resolved.
+    /// Records the resolved addresses of a seed.
     pub(crate) fn resolve_seed(&mut self, seed: usize, addresses: Vec<SocketAddr>) {
         self.seeds.resolve(seed, addresses);
         self.hello_at = Duration::ZERO;
@@ -136,7 +136,7 @@ impl Agent {
         std::mem::take(&mut self.outbox)
     }
 
-    /// Machines that ask this one's node to add them.
+    /// Takes the received join requests, which the local node must handle.
     pub(crate) fn take_requests(&mut self) -> Vec<(SocketAddr, JoinRequest)> {
         std::mem::take(&mut self.requests)
     }
@@ -148,7 +148,7 @@ impl Agent {
         self.outbox.push((to, Datagram::Joined { machine, outcome }));
     }
 
-    /// What has become of this machine's node.
+    /// Updates the membership state of the local node, and gossips a change of `has_left`.
     pub(crate) fn set_presence(&mut self, presence: Presence) {
         self.presence = presence;
         if self.gossip.me().has_left != (presence == Presence::Left) {
@@ -157,13 +157,13 @@ impl Agent {
         }
     }
 
-    /// A quorum accepts this machine's node, so another process with its data is a clone. Gossip is to report this machine again.
+    /// Makes gossip prefer this process over a clone of its data. Call only while a quorum accepts the local node, which identifies the original.
     pub(crate) fn supersede_clone(&mut self) {
         self.gossip.supersede_clone();
         self.state.start = self.gossip.me().version.start;
     }
 
-    /// When [`advance`](Self::advance) is to be called next.
+    /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
         let next = self.gossip.wakes_at().min(self.hello_at);
         if self.seeks_place() { next.min(self.look_at) } else { next }
@@ -183,7 +183,7 @@ impl Agent {
         }
     }
 
-    /// Finds out which machines are at the seeds where none is known to be alive.
+    /// Sends `Hello` to each seed address without a known live machine.
     fn greet_seeds(&mut self, machines: &[Machine]) {
         let is_alive = |id| machines.iter().any(|known| known.id == id && known.is_alive());
         for at in self.seeds.vacant(is_alive) {
@@ -208,7 +208,7 @@ impl Agent {
             let leader = members.iter().find(|member| leader.is_some() && member.node == leader);
             let to = leader.unwrap_or(&members[self.rng.random_range(0..members.len())]);
             if self.state.initial.is_none() {
-                // This machine may be among the initial members.
+                // Ask for the bootstrap decision first, because this machine may be an initial member.
                 return self.send(vec![(to.id, Message::Ask)], None);
             }
             let (machine, address) = (self.state.machine, self.gossip.me().address.clone());
@@ -234,7 +234,7 @@ impl Agent {
         }
     }
 
-    /// Takes over the vote and the decision, and sends these messages. A machine that has just `asked` is answered where it asked from.
+    /// Copies the bootstrap vote and decision into the persistent state, and queues `outbox`. Replies to `sender` go to its source address.
     fn send(&mut self, outbox: Outbox, asked: Option<(MachineId, SocketAddr)>) {
         self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
@@ -250,18 +250,18 @@ impl Agent {
         }
     }
 
-    /// Tells the others of this machine's place.
+    /// Updates this machine's gossip record with its node ID and cluster ID.
     fn introduce(&mut self) {
         let node = self.node();
         let cluster = self.state.initial.as_ref().map(|initial| initial.cluster);
         self.gossip.set_cluster(cluster);
         self.gossip.say(|me| (me.node, me.cluster) = (node, node.and(cluster)));
         if self.initial_node().is_some() {
-            self.gossip.broadcast(); // the other machines wait for a member to ask
+            self.gossip.broadcast(); // other machines need a known member to send requests to
         }
     }
 
-    /// Keeps the addresses of the other members, for the next start.
+    /// Stores the members' addresses in the persistent state, for the next start.
     fn remember_peers(&mut self, machines: &[Machine]) {
         let Some(cluster) = self.gossip.me().cluster else { return };
         let mut peers = BTreeMap::from_iter(std::mem::take(&mut self.state.peers));
@@ -290,7 +290,7 @@ impl Agent {
                 self.seeds.answered(at, record.machine);
                 self.gossip.meet(now, peer, record);
             }
-            // Another machine may have had this address.
+            // The datagram is for a machine that previously had this address.
             Datagram::Bootstrap { to, .. } | Datagram::Joined { machine: to, .. }
                 if to != self.state.machine => {}
             Datagram::Bootstrap { from: machine, message, .. } => {
@@ -313,18 +313,18 @@ impl Agent {
         }
     }
 
-    /// The number of this machine among the initial members, if it is one.
+    /// Returns this machine's node ID if the machine is an initial member.
     fn initial_node(&self) -> Option<u64> {
         let mut members = self.state.initial.as_ref()?.members.iter().zip(1..);
         members.find_map(|((machine, _), node)| (*machine == self.state.machine).then_some(node))
     }
 
-    /// The node of this machine, once it has a place.
+    /// Returns this machine's node ID, once assigned.
     fn node(&self) -> Option<u64> {
         self.state.node.or_else(|| self.initial_node())
     }
 
-    /// The place of this machine, once it has one.
+    /// Returns this machine's assignment, once it has a node ID.
     pub(crate) fn assignment(&self) -> Option<Assignment> {
         let (node, joins) = (self.node()?, self.initial_node().is_none());
         let initial = self.state.initial.iter().filter(|_| !joins).flat_map(|initial| &initial.members);
@@ -333,7 +333,7 @@ impl Agent {
             if joins { vec![NodeId(node)] } else { initial.iter().map(|(node, _)| NodeId(*node)).collect() };
         let living = self.gossip.machines().into_iter().filter(|it| it.is_alive() && self.follows_moves);
         let living = living.filter_map(|machine| Some((machine.node?.0, machine.address)));
-        // What was heard last counts, and an address belongs to one node.
+        // Later sources are more recent and take precedence. Each address belongs to a single node.
         let mut peers = BTreeMap::new();
         let own = (node, self.gossip.me().address.clone());
         for (node, address) in initial.into_iter().chain(self.state.peers.clone()).chain(living).chain([own])

@@ -1,17 +1,17 @@
-//! [`Assignment`]: the place of a machine in its cluster.
+//! [`Assignment`]: the node ID and peers that discovery assigns to a machine.
 
 use consensus_api::NodeId;
 
-/// The place of a machine in its cluster: what its node is started with, this time and at every later start.
+/// The parameters with which a machine starts its node, at the first start and at every restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Assignment {
-    /// The id of its node.
+    /// The ID of the machine's node.
     pub node: NodeId,
-    /// The initial members, as [`Node::builder`](node::Node::builder) takes them.
+    /// The initial members, to pass to [`Node::builder`](node::Node::builder).
     pub members: Vec<NodeId>,
-    /// Whether the node was added to a cluster, and starts with [`join`](node::Builder::join).
+    /// Whether the node was added to an existing cluster, and must start with [`join`](node::Builder::join).
     pub joins: bool,
-    /// The members and their addresses, as a transport takes them.
+    /// The members and their addresses, to pass to the transport.
     pub peers: Vec<(NodeId, String)>,
 }

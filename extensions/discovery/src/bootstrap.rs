@@ -1,8 +1,8 @@
-//! [`Bootstrap`]: the machines agree, once and for ever, on the initial members of their cluster.
+//! [`Bootstrap`]: single-decree Paxos, by which the machines agree on the initial members of their cluster.
 //!
-//! This is Paxos for a single value. Gossip says whom to ask, and the machine that has run longest asks. What counts are the votes, which
-//! each machine saves before it sends them. A quorum are as many machines as are expected, those at a majority of the seeds among them. So
-//! two quorums share a machine, however many others are started.
+//! Gossip supplies the acceptors, and the machine with the longest uptime proposes. Safety rests only on the votes, which each machine saves
+//! before sending. A quorum is any `expected` machines that include the machines at a majority of the seeds. Any 2 quorums therefore
+//! intersect, regardless of how many machines are started.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,24 +12,24 @@ use serde::{Deserialize, Serialize};
 use crate::machine::MachineId;
 use crate::seeds::Seeds;
 
-/// A ballot of Paxos.
+/// A Paxos ballot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Ballot {
     round: u64,
     machine: MachineId,
 }
 
-/// What a machine must not forget.
+/// The persistent state of a Paxos acceptor.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Vote {
     promised: Ballot,
     accepted: Option<(Ballot, InitialMembers)>,
 }
 
-/// The members with which a cluster begins. The first is node 1, the next node 2, and so on.
+/// The initial members of a cluster. Node IDs are assigned in order, starting at 1.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct InitialMembers {
-    /// A random number that tells the cluster from others.
+    /// A random cluster ID.
     pub(crate) cluster: u64,
     pub(crate) members: Vec<(MachineId, String)>,
 }
@@ -40,9 +40,9 @@ pub(crate) enum Message {
     Promise(Ballot, Option<(Ballot, InitialMembers)>),
     Accept(Ballot, InitialMembers),
     Accepted(Ballot),
-    /// The machine has promised this higher ballot.
+    /// Rejects a request, because the acceptor has promised this higher ballot.
     Outdated(Ballot),
-    /// Asks for the decision, if there is one.
+    /// Requests the decided value, if any.
     Ask,
     Decided(InitialMembers),
 }
@@ -50,24 +50,24 @@ pub(crate) enum Message {
 /// A machine that could become an initial member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Candidate {
-    /// When it started, by its own clock: a wrong one makes another machine ask, and does no harm.
+    /// The machine's start time on its own wall clock. A wrong clock is safe: it only changes which machine is preferred.
     pub(crate) started_at: u64,
     pub(crate) machine: MachineId,
     pub(crate) address: String,
 }
 
-/// What gossip says.
+/// The live machines and the seeds, according to gossip.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct View {
-    /// The machines that answer, this one included.
+    /// The live machines, including this machine.
     pub(crate) candidates: Vec<Candidate>,
     pub(crate) seeds: Seeds,
 }
 
-/// Unanswered messages are sent again after so long, and the first ballot is given up after [`BALLOT_MAX`].
+/// Interval at which unacknowledged messages are resent.
 const RESEND_EVERY: Duration = Duration::from_millis(100);
 const BALLOT_MAX: Duration = Duration::from_secs(5);
-/// The longest pause after another machine has proposed at a higher ballot.
+/// Maximum random backoff after preemption by a higher ballot.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -78,11 +78,11 @@ pub(crate) struct Bootstrap {
     voters: usize,
     vote: Vote,
     proposal: Option<Proposal>,
-    /// Another machine has proposed at a higher ballot.
+    /// True if another machine has proposed with a higher ballot.
     is_preempted: bool,
-    /// How long a ballot may take. It doubles with each that took longer, because disks may be slow.
+    /// Timeout of a ballot. Doubles after each timeout, because disks may be slow.
     patience: Duration,
-    /// No proposal begins before.
+    /// Earliest time for the next proposal.
     pause: Duration,
     decided: Option<InitialMembers>,
 }
@@ -98,11 +98,11 @@ struct Proposal {
     accepted: BTreeSet<MachineId>,
 }
 
-/// Messages to send once the vote is saved.
+/// Messages to send after the vote is saved.
 pub(crate) type Outbox = Vec<(MachineId, Message)>;
 
 impl Bootstrap {
-    /// `vote` and `decided` are what the machine has saved.
+    /// Creates a proposer and acceptor from the saved `vote` and `decided`.
     pub(crate) const fn new(
         me: MachineId,
         (expected, voters): (usize, usize),
@@ -122,7 +122,7 @@ impl Bootstrap {
         }
     }
 
-    /// To be saved before any message is sent that was returned with it.
+    /// Returns the acceptor state. The caller must save it before sending any returned message.
     pub(crate) const fn vote(&self) -> &Vote {
         &self.vote
     }
@@ -131,10 +131,10 @@ impl Bootstrap {
         self.decided.as_ref()
     }
 
-    /// Proposes, if this is the machine to do it. `draw` is a random number for a new cluster.
+    /// Resends messages, or starts a ballot if this machine has the longest uptime. `random` supplies the backoff and a new cluster's ID.
     pub(crate) fn tick(&mut self, now: Duration, view: &View, draw: u64) -> Outbox {
         if self.is_preempted {
-            // Two machines that propose at once do not meet again.
+            // A random backoff prevents dueling proposers.
             (self.is_preempted, self.pause) = (false, now + PAUSE_MAX * (draw % 100) as u32 / 100);
         }
         let oldest = view.candidates.iter().min_by_key(|candidate| (candidate.started_at, candidate.machine));
@@ -174,7 +174,7 @@ impl Bootstrap {
         outbox
     }
 
-    /// Handles a message. `draw` is a random number for a new cluster.
+    /// Handles a message. `random` supplies a new cluster's ID.
     pub(crate) fn receive(&mut self, from: MachineId, message: Message, draw: u64) -> Outbox {
         let answer = match (message, &self.decided) {
             (Message::Decided(members), None) => {
@@ -208,7 +208,7 @@ impl Bootstrap {
                 if self.proposal.as_ref().is_some_and(|proposal| proposal.ballot < ballot) {
                     (self.proposal, self.is_preempted) = (None, true);
                 }
-                // The next ballot is higher than any that this machine has heard of.
+                // Make the next ballot higher than every ballot seen so far.
                 self.vote.promised.round = self.vote.promised.round.max(ballot.round);
                 return Vec::new();
             }
@@ -220,8 +220,8 @@ impl Bootstrap {
         self.proposal.as_mut().filter(|proposal| proposal.ballot == ballot)
     }
 
-    /// Another machine has promised. Once a quorum has, proposes the value: the one accepted at the highest ballot, or else the machines that
-    /// have run longest.
+    /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest ballot, or else the machines with the longest
+    /// uptime.
     fn promised(&mut self, draw: u64) -> Outbox {
         let Some(proposal) = &mut self.proposal else { return Vec::new() };
         let has = |machine| proposal.promises.contains_key(&machine);
@@ -240,7 +240,7 @@ impl Bootstrap {
         outbox
     }
 
-    /// Another machine has accepted. Once a quorum has, the value is decided.
+    /// Decides the value once a quorum has accepted it, and returns the `Decided` messages.
     fn accepted(&mut self) -> Outbox {
         let Some(proposal) = &self.proposal else { return Vec::new() };
         let has = |machine| proposal.accepted.contains(&machine);
@@ -261,7 +261,7 @@ impl Proposal {
         candidates.filter(|machine| *machine != self.ballot.machine)
     }
 
-    /// What the machines have not answered yet.
+    /// Returns the current phase's request for each machine that has not responded.
     fn unanswered(&self) -> Outbox {
         let message = self
             .value
@@ -292,7 +292,7 @@ impl View {
         self.candidates.iter().any(|candidate| candidate.machine == machine)
     }
 
-    /// Why no cluster can be bootstrapped yet.
+    /// Returns the reason for which no cluster can be bootstrapped yet, if any.
     pub(crate) fn lacks(&self, expected: usize) -> Option<String> {
         let (found, (answering, seeds)) = (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
         if found < expected {
@@ -307,7 +307,7 @@ impl View {
     }
 }
 
-/// Whether so many machines, of which `has` tells, form a quorum.
+/// Returns true if the `count` machines for which `has` is true form a quorum.
 fn is_quorum(expected: usize, seeds: &Seeds, has: impl Fn(MachineId) -> bool, count: usize) -> bool {
     let (covered, seeds) = seeds.covered(has);
     count >= expected && covered * 2 > seeds

@@ -1,4 +1,4 @@
-//! [`DiscoveryConfig`]: what can be set.
+//! [`DiscoveryConfig`]: the options of discovery.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use consensus_api::options;
 use credentials::Secret;
 
 options! {
-    /// Options of [`Discovery`](crate::Discovery). `expected`, `voters_max`, `replace_after` and the secret are to be the same on each machine.
+    /// Options of [`Discovery`](crate::Discovery). `expected`, `voters_max`, `replace_after` and `secret` must be equal on all machines.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -15,24 +15,24 @@ options! {
     /// ```
     #[derive(Clone, Debug)]
     pub struct DiscoveryConfig {
-        /// A cluster begins once so many machines are there, at one moment. It keeps as many voters, up to `voters_max`.
+        /// Number of machines that must be running at the same time to bootstrap a cluster. Also the target number of voters, up to `voters_max`.
         expected: usize = [3] in [1 ..= 1000],
-        /// The most members that vote. Further machines hold the data as standbys.
+        /// Maximum number of voters. Further machines replicate the data as standby learners.
         voters_max: usize = [7] in [1 ..= 15],
-        /// A member that has been dead for so long is removed, and a standby machine takes its vote. Not set: never. Choose more
-        /// than a restart of a machine takes.
+        /// Time after which a dead member is removed and a standby is promoted in its place. If not set, dead members stay. Choose a value above
+        /// the restart time of a machine.
         #[doc(alias("autopilot", "dead server cleanup"))]
         replace_after: Option<Duration> = [None] in [10 s ..],
-        /// A new data directory gets mode 0700, and the state file 0600. If `false`, the umask of the process alone limits their modes.
+        /// Whether a new data directory gets mode 0700, and the state file mode 0600. If `false`, only the process's umask limits the modes.
         owner_only: bool = [true] in [any],
-        /// Whether a member is followed to the new address that gossip reports. A machine that was started from an older disk image of a
-        /// member looks the same, and can cost acknowledged writes. If not set, the cluster waits until an operator sets the address. Use the
-        /// same value on each machine.
+        /// Whether a member is dialled at a new address that gossip reports. A machine started from an older disk image of a member is
+        /// indistinguishable from a moved member, and can cause the loss of acknowledged writes. If `false`, the cluster waits until an operator
+        /// sets the address. Use the same value on each machine.
         follow_moves: bool = [true] in [any],
-        /// The secret that the members share. It encrypts what the machines send each other. Without it, any host that reaches the port can
-        /// join the cluster, and send it wrong addresses.
+        /// The shared secret that encrypts the datagrams between machines. Without a secret, any host that reaches the port can join the cluster
+        /// and spread wrong addresses.
         secret: Option<Secret> = [None] in [any],
-        /// Where the other machines reach this one, as `host:port`, if that is not the address that it listens on.
+        /// The `host:port` at which other machines reach this machine, if it differs from the listen address.
         #[doc(alias = "advertise")]
         advertised: Option<String> = [None] in [any],
     }

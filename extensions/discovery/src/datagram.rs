@@ -1,4 +1,4 @@
-//! [`Datagram`]: what machines send each other, and [`Seal`], which keeps it from others.
+//! [`Datagram`]: the UDP messages between machines, and [`Cipher`], which encrypts them.
 
 use std::net::SocketAddr;
 
@@ -16,13 +16,13 @@ use crate::swim::Peer;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Datagram {
     Gossip(Rumour),
-    /// To the address of a seed: which machine is there?
+    /// A probe of the seed address `at`, to identify the machine there.
     Hello {
         at: SocketAddr,
         peer: Peer,
         record: Record,
     },
-    /// The answer.
+    /// The response to `Hello`.
     Here {
         at: SocketAddr,
         peer: Peer,
@@ -33,42 +33,42 @@ pub(crate) enum Datagram {
         to: MachineId,
         message: bootstrap::Message,
     },
-    /// To the leader: add this machine.
+    /// A request to add the sender to the cluster.
     Join(JoinRequest),
-    /// The answer.
+    /// The response to `Join`.
     Joined {
         machine: MachineId,
         outcome: JoinOutcome,
     },
 }
 
-/// A machine asks to become a member.
+/// A machine's request to become a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     pub(crate) machine: MachineId,
-    /// The node whose data it has, if it was a member before. Otherwise the leader chooses one.
+    /// The machine's node ID, if it was a member before. If `None`, the leader assigns an ID.
     pub(crate) node: Option<u64>,
     pub(crate) address: String,
-    /// A new node gets a higher id than this: the highest that the machine which asks, or the one which is asked, has heard of.
+    /// The highest node ID known to the sender or the receiver. A new node gets a higher ID.
     pub(crate) last_node: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum JoinOutcome {
-    /// It is a member, as this node. `peers` are all members and their addresses.
+    /// The machine is a member with the ID `node`. `peers` lists all members with their addresses.
     Added { node: u64, peers: Vec<(u64, String)> },
-    /// Only the leader adds machines, so that no two get the same node. This node leads.
+    /// The request must go to `leader`. Only the leader adds machines, so that node IDs are unique.
     Redirect { leader: u64 },
-    /// It has to wait, for this reason.
+    /// The machine must retry later, for the given reason.
     NotYet(String),
 }
 
-/// The longest datagram of UDP over IPv4.
+/// Maximum UDP payload over IPv4.
 pub(crate) const BYTES_MAX: usize = 65_507;
 const NONCE_BYTES: usize = 24;
 
-/// Encrypts and authenticates each datagram with a key made of the cluster's secret and its name. Without a secret it only keeps clusters
-/// apart.
+/// Authenticated encryption of datagrams, with a key derived from the cluster's secret and name. Without a secret, the key is public and only
+/// separates clusters.
 pub(crate) struct Seal(XChaCha20Poly1305);
 
 impl Seal {
@@ -78,7 +78,7 @@ impl Seal {
         Self(XChaCha20Poly1305::new(&key.into()))
     }
 
-    /// `None` if the system has no random numbers.
+    /// Encodes and encrypts `datagram`. Returns `None` if the system has no source of randomness.
     pub(crate) fn close(&self, datagram: &Datagram) -> Option<Vec<u8>> {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).ok()?;
@@ -87,7 +87,7 @@ impl Seal {
         Some([&nonce[..], &sealed].concat())
     }
 
-    /// `None` for a datagram of another cluster, with another secret, or of a stranger.
+    /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or the bytes are not a valid datagram.
     pub(crate) fn open(&self, sealed: &[u8]) -> Option<Datagram> {
         let (nonce, sealed) = sealed.split_first_chunk::<NONCE_BYTES>()?;
         postcard::from_bytes(&self.0.decrypt(&XNonce::from(*nonce), sealed).ok()?).ok()

@@ -1,4 +1,4 @@
-//! [`Discovery`]: what a service calls.
+//! [`Discovery`]: the public API.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +27,8 @@ use crate::machine::{Machine, MachineId};
 use crate::seeds::Seeds;
 use crate::state_file::{State, StateFile};
 
-/// Finds the other machines of a cluster, and a place in it for this one. It goes on until the last clone is dropped.
+/// A handle to the background tasks that discover the other machines and assign this machine's node. The tasks run until the last clone is
+/// dropped.
 #[derive(Clone, Debug)]
 pub struct Discovery(Arc<Shared>);
 
@@ -38,24 +39,25 @@ struct Shared {
     machines: watch::Receiver<Vec<Machine>>,
     commands: mpsc::Sender<Command>,
     policy: Policy,
-    /// Dropping it ends them.
+    /// The background tasks, which are aborted on drop.
     _tasks: JoinSet<()>,
 }
 
-/// After a restart a machine waits so long to hear where the other members are.
+/// Time for which a restarted machine waits for gossip about the other members' addresses.
 const HEAR_MAX: Duration = Duration::from_secs(1);
-/// Requests to join that wait. Machines ask again.
+/// Capacity of the channels for commands and join requests. Machines retry rejected requests.
 const REQUESTS_MAX: usize = 64;
 
 impl DiscoveryConfig {
-    /// Starts to look for the others.
+    /// Starts discovery.
     ///
-    /// `seeds` are the addresses of some machines of the cluster, the same list on each. Three are best: a new cluster only begins with
-    /// machines at more than half of them. `listen` is where this machine receives datagrams (UDP); its node listens at the same address
-    /// and port for connections (TCP). `folder` keeps the file `discovery`: take that of the node's log, so that both are lost together.
+    /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on each machine. 3 seeds are recommended,
+    ///   because bootstrapping requires machines at a majority of the seeds.
+    /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on the same address and port.
+    /// * `directory` holds the state file `discovery`. Use the directory of the node's log, so that both are lost together.
     ///
     /// # Errors
-    /// [`DiscoveryError`] names an option or address that is wrong, and files or ports that cannot be used.
+    /// [`DiscoveryError`] names an invalid option or address, or a file or port that cannot be used.
     pub async fn start(
         self,
         cluster: &str,
@@ -108,18 +110,17 @@ impl DiscoveryConfig {
 }
 
 impl Discovery {
-    /// Waits until this machine has a place in the cluster, however long the others take to start. At later starts it returns within a
-    /// second: the machine remembers its place.
+    /// Waits without a timeout until this machine is assigned a node in the cluster. After a restart, returns the saved assignment within 1 s.
     ///
     /// # Errors
-    /// [`DiscoveryError`] if its state cannot be saved.
+    /// [`DiscoveryError`] if the machine's state cannot be saved.
     pub async fn assignment(&self) -> Result<Assignment, DiscoveryError> {
         let mut placed = self.0.placed.clone();
         let is_restart = *placed.borrow() == Ok(true);
         let _ = placed.wait_for(|placed| *placed != Ok(false)).await;
         placed.borrow().clone()?;
         if is_restart {
-            // The others may have moved meanwhile.
+            // The other members may have changed their addresses meanwhile.
             let members = self.place().await?.peers.len();
             let is_heard = |machine: &&Machine| machine.node.is_some() && machine.is_alive();
             let mut machines = self.0.machines.clone();
@@ -139,20 +140,22 @@ impl Discovery {
             .ok_or_else(|| DiscoveryError("discovery has ended with its runtime".into()))
     }
 
-    /// The machines that were heard of, this one included. What is said of them may be out of date.
+    /// Returns the machines known through gossip, including this machine. The information may be stale.
     pub fn machines(&self) -> Vec<Machine> {
         self.0.machines.borrow().clone()
     }
 
-    /// How many machines are alive, and how long each member has been suspected, in Prometheus' text format: for the option `metrics` of
-    /// the status page. With the feature `metrics`, the service's exporter has the same gauges.
+    /// Returns gauges in Prometheus' text format, for the status page's option `metrics`: the number of machines by state, and the time for
+    /// which each member has been suspected. With the feature `metrics`, the service's exporter has the same gauges.
     pub fn metrics_text(&self) -> String {
         gauges::render(&self.0.cluster, &self.0.machines.borrow())
     }
 
-    /// Lets the node of this machine follow the members to new addresses, and look after them while it leads. It adds machines that ask
-    /// for it, promotes learners where voters are missing, and replaces the dead if [`DiscoveryConfig::replace_after`] is set. It logs
-    /// each step with its reason. Call it on every machine, once the node has started. A panic in discovery ends the node.
+    /// Starts the autopilot for `node`. Call this on every machine, after the node has started.
+    ///
+    /// Every node dials members at their new addresses. The leader also adds machines that request to join, promotes learners if voters are
+    /// missing, and replaces dead members if [`DiscoveryConfig::replace_after`] is set. Each step is logged with its reason. A panic in
+    /// discovery stops the node.
     pub async fn follow<S: StateMachine, D>(&self, node: &Node<S, D>) {
         let (requests, requested) = mpsc::channel(REQUESTS_MAX);
         let Shared { placed, machines, commands, policy, .. } = &*self.0;
@@ -161,11 +164,11 @@ impl Discovery {
         let _ = commands.send(Command::Follow(requests)).await;
     }
 
-    /// Removes this machine's node from the members, and tells the other machines, so that they do not suspect it once its process has
-    /// ended. A standby machine gets its vote. If the machine is started again, it joins as a learner.
+    /// Removes this machine's node from the membership, and notifies the other machines, so that they do not suspect it after it exits. A
+    /// standby is promoted in its place. If the machine is restarted, it joins as a learner.
     ///
     /// # Errors
-    /// As for [`Node::remove`]. The machine has not left then.
+    /// The errors of [`Node::remove`]. After an error, the machine has not left.
     pub async fn leave<S: StateMachine, D>(&self, node: &Node<S, D>) -> Result<(), Error> {
         node.remove(node.status().node).await?;
         let (done, left) = oneshot::channel();
@@ -175,7 +178,7 @@ impl Discovery {
     }
 }
 
-/// Runs the tasks of discovery. If one of them panics, it ends the others and publishes the cause.
+/// Waits for the tasks of discovery. If a task panics, aborts the other tasks and publishes the cause.
 async fn supervise(mut tasks: JoinSet<()>, placed: watch::Sender<Placed>) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended
@@ -187,7 +190,7 @@ async fn supervise(mut tasks: JoinSet<()>, placed: watch::Sender<Placed>) {
     }
 }
 
-/// Opens the state of this machine, and begins its next start.
+/// Loads or creates this machine's state, and saves it with an incremented start counter.
 async fn open(folder: PathBuf, owner_only: bool) -> Result<(StateFile, State), DiscoveryError> {
     let opened = spawn_blocking(move || {
         let (file, state) = StateFile::open(&folder, owner_only)?;

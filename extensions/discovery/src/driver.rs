@@ -1,4 +1,4 @@
-//! [`Driver`]: the [`Agent`] with a socket, a file and a clock.
+//! [`Driver`]: runs the [`Agent`] with a UDP socket, the state file and a clock.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,29 +17,29 @@ use crate::error::DiscoveryError;
 use crate::machine::{Machine, MachineId};
 use crate::state_file::{State, StateFile};
 
-/// What the other tasks tell the driver.
+/// A message from another task to the driver.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// The name of a seed was resolved.
+    /// Reports the resolved addresses of a seed.
     Seed { seed: usize, addresses: Vec<SocketAddr> },
-    /// A node runs here, and takes requests of machines that want to join.
+    /// Registers the channel on which the local node's autopilot receives join requests.
     Follow(mpsc::Sender<(SocketAddr, JoinRequest)>),
-    /// The node's answer to such a request.
+    /// Sends the autopilot's response to a join request.
     Answer { to: SocketAddr, machine: MachineId, outcome: JoinOutcome },
-    /// The state of the node, and whether it is connected to a quorum of the voters.
+    /// Reports the node's membership state, and whether the node is connected to a quorum of voters.
     Presence { presence: Presence, reaches_quorum: bool },
-    /// The node has removed itself. The driver answers once it has notified the other machines.
+    /// Reports that the node has removed itself. The driver replies after notifying the other machines.
     Leave(oneshot::Sender<()>),
-    /// Asks for the place of this machine, with the addresses that are known by now.
+    /// Requests this machine's assignment, with the currently known addresses.
     Assignment(oneshot::Sender<Option<Assignment>>),
 }
 
-/// Whether the machine has a place, or why it will never get one.
+/// Whether the machine has an assignment, or the error that stopped discovery.
 pub(crate) type Placed = Result<bool, DiscoveryError>;
 
-/// What a machine still waits for is logged again after so long, and a state that could not be saved is saved again.
+/// Interval at which warnings are repeated and a failed save is retried.
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
-/// What is known of the machines is published at most so often.
+/// Minimum interval between updates of the published machine list.
 const PUBLISH_EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) struct Driver {
@@ -48,20 +48,20 @@ pub(crate) struct Driver {
     seal: Seal,
     file: Arc<StateFile>,
     saved: State,
-    /// When saving last failed.
+    /// The time of the last failed save.
     unsaved_at: Option<Instant>,
     pub(crate) placed: watch::Sender<Placed>,
     pub(crate) machines: watch::Sender<Vec<Machine>>,
-    /// The node that runs here.
+    /// The channel for join requests to the local node's autopilot.
     member: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
     has_left: bool,
-    /// Where the last datagram came from that could not be opened.
+    /// The source of the last datagram that could not be decrypted.
     stranger: Option<SocketAddr>,
     began: Instant,
 }
 
 impl Driver {
-    /// The agent's state is in the file already.
+    /// Creates a driver. The agent's state must already be saved in `file`.
     pub(crate) fn new(agent: Agent, socket: UdpSocket, seal: Seal, file: StateFile) -> Self {
         Self {
             saved: agent.state().clone(),
@@ -104,7 +104,7 @@ impl Driver {
             tokio::select! {
                 received = self.socket.recv_from(&mut buffer) => match received {
                     Ok((len, from)) => self.receive(from, &buffer[..len]),
-                    // An earlier datagram was refused somewhere.
+                    // The error reports that an earlier datagram was refused.
                     Err(_) => sleep(Duration::from_millis(1)).await,
                 },
                 () = sleep_until(self.began + self.agent.wakes_at()) => self.agent.advance(self.began.elapsed()),
@@ -121,7 +121,7 @@ impl Driver {
     }
 
     fn receive(&mut self, from: SocketAddr, sealed: &[u8]) {
-        // A socket at `[::]` shows IPv4 addresses in another form.
+        // A socket bound to `[::]` reports IPv4 senders as IPv4-mapped IPv6 addresses.
         let from = if from.ip().to_canonical().is_ipv4() {
             (from.ip().to_canonical(), from.port()).into()
         } else {
@@ -167,8 +167,8 @@ impl Driver {
         }
     }
 
-    /// Saves the state if it has changed. Votes and the place must be on disk before they are used. Later changes are only addresses, so a
-    /// machine that has a place continues without them, such as on a full disk.
+    /// Saves the state if it has changed. Votes and the assignment must be durable before they are used. Later changes affect only addresses,
+    /// so an assigned machine continues if saving fails, for example on a full disk.
     async fn save(&mut self) -> Result<(), DiscoveryError> {
         if *self.agent.state() == self.saved || self.unsaved_at.is_some_and(|at| at.elapsed() < REPEAT_AFTER)
         {
@@ -204,7 +204,7 @@ impl Driver {
         }
         for (to, datagram) in self.agent.take_outbox() {
             if let Some(sealed) = self.seal.close(&datagram) {
-                // Whatever is lost is sent again.
+                // Errors are ignored, because the protocols retransmit.
                 let _ = self.socket.send_to(&sealed, to).await;
             }
         }

@@ -1,4 +1,4 @@
-//! [`DiscoveryError`].
+//! [`DiscoveryError`]: the error type of this crate.
 
 use std::path::Path;
 use std::{fmt, io};
@@ -6,7 +6,7 @@ use std::{fmt, io};
 use consensus_api::{AddressError, OptionError, TransportError};
 use thiserror::Error;
 
-/// Why a machine cannot run discovery, and what to do about it.
+/// An error that prevents discovery from running. The message names the cause and the remedy.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct DiscoveryError(pub(crate) String);
@@ -17,7 +17,7 @@ impl DiscoveryError {
     }
 }
 
-/// A `main` that returns an error prints it with `Debug`.
+/// Delegates to `Display`, because `main` prints a returned error with `Debug`.
 impl fmt::Debug for DiscoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -1,4 +1,4 @@
-//! What gossip says of the machines, as metrics.
+//! Metrics about the machines that gossip reports.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,13 +37,13 @@ fn gauges(machines: &[Machine]) -> [Gauge; 2] {
             name: "quorate_discovery_suspected_seconds",
             help: "How long the machine of this node has been silent, if it is suspected; else 0.",
             label: "peer",
-            // Two machines may have been one node, and a series may occur once.
+            // Deduplicate, because 2 machines may have had the same node ID, and a series must be unique.
             samples: Vec::from_iter(machines.iter().filter_map(suspicion).collect::<BTreeMap<_, _>>()),
         },
     ]
 }
 
-/// In Prometheus' text format.
+/// Renders the gauges in Prometheus' text format.
 pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
     let cluster = cluster.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let mut text = String::new();
@@ -56,7 +56,7 @@ pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
     text
 }
 
-/// For the exporter that the service has installed.
+/// Records the gauges with the service's `metrics` recorder.
 #[cfg(feature = "metrics")]
 pub(crate) fn record(cluster: &str, machines: &[Machine]) {
     for Gauge { name, help, label, samples } in gauges(machines) {

@@ -1,9 +1,8 @@
-//! [`Gossip`]: spreads what each machine says of itself, and suspects those that fall silent. *Patterns of Distributed Systems*, "Gossip
-//! Dissemination".
+//! [`Gossip`]: disseminates each machine's [`Record`] and detects failed machines. *Patterns of Distributed Systems*, "Gossip Dissemination".
 //!
-//! SWIM, in the crate `foca`, detects failures: each machine asks another one after the other, and lets others ask if it gets no
-//! answer. Records travel beside that: two machines compare a digest of their [`VersionVector`]s, then the vectors, and send what the
-//! other lacks. While nothing changes, a machine sends as much however many others there are.
+//! Failure detection uses SWIM, from the crate `foca`: each machine probes the other machines round-robin, and falls back to indirect probes.
+//! Records spread by anti-entropy: 2 machines compare digests of their [`VersionVector`]s, then the vectors, and then send the missing
+//! records. While nothing changes, the traffic per machine is independent of the number of machines.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -20,39 +19,40 @@ use crate::records::{MACHINES_MAX, Record, Records};
 use crate::swim::{Peer, SILENT_MAX, Swim, config};
 use crate::version_vector::VersionVector;
 
-/// What machines gossip.
+/// A gossip message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Rumour {
-    /// Of SWIM, in its own form.
+    /// A SWIM message in foca's encoding.
     Swim(Vec<u8>),
-    /// A digest of what the sender would spread. If the other side has another one, it answers with its versions.
+    /// A digest of the versions of the records that the sender disseminates. A receiver with a different digest responds with `Versions`.
     Digest(u32),
-    /// What the sender knows. The other side sends what it lacks, and asks in the same way unless it is asked to answer only.
+    /// The sender's version vector. The receiver sends the records that the sender lacks. Unless `is_answer` is set, a receiver that lacks
+    /// records also responds with its own vector.
     Versions {
         versions: VersionVector,
         is_answer: bool,
     },
     Records(Vec<Record>),
-    /// The receiver, as it was known by then, counts as dead here.
+    /// Notifies the receiver that the sender has marked this incarnation of the receiver as dead.
     TakenForDead(Peer),
 }
 
-/// How often a machine compares what it knows with another one.
+/// Interval between anti-entropy exchanges with a random machine.
 const EXCHANGE_EVERY: Duration = Duration::from_millis(200);
-/// Records that travel in one datagram, and in one exchange. The others follow with the next one.
+/// Maximum number of records per datagram.
 const RECORDS_MAX: usize = 8;
 const EXCHANGED_MAX: usize = 8 * RECORDS_MAX;
-/// With each exchange a machine announces itself to so many of which it has only heard.
+/// Maximum number of SWIM announcements per exchange, to machines that are known only by their records.
 const ANNOUNCED_MAX: usize = 3;
-/// That a machine has left is spread for so long after it has fallen silent.
+/// Time for which the record of a machine that has left is still disseminated after the machine falls silent.
 const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
-/// The record of a machine whose address another one has is kept until those who heard of it last have spread it, and so much longer.
-/// A machine that has forgotten it would learn it again, as that of a living one.
+/// Extra time for which the record of a dead machine with a reused address is kept, after all machines have stopped disseminating it.
+/// A machine that dropped the record too early would receive it again and treat the dead machine as alive.
 const TOMBSTONE_KEPT: Duration = Duration::from_secs(30);
-/// A machine that has been silent for so long is forgotten.
+/// Duration of silence after which a machine's record is dropped.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-/// Two processes that both reach a quorum supersede each other at most this often.
+/// Minimum interval at which 2 processes with the same data that both reach a quorum supersede each other.
 const SUPERSEDE_EVERY: Duration = Duration::from_secs(2);
 
 pub(crate) struct Gossip {
@@ -61,15 +61,15 @@ pub(crate) struct Gossip {
     timers_set: u64,
     me: Record,
     records: Records,
-    /// Since when nothing was heard of some machines.
+    /// For each machine that SWIM does not report as alive, the time since which it has been silent.
     silent: BTreeMap<MachineId, Duration>,
-    /// The cluster that this machine belongs to or is about to join.
+    /// The ID of the cluster that this machine belongs to or is about to join.
     cluster: Option<u64>,
-    /// The highest start of another process with this machine's data, until this machine has superseded it.
+    /// The highest start counter of another process with this machine's data. Cleared when this machine supersedes the clone.
     clone_start: Option<u64>,
     /// No clone is superseded before this time.
     supersede_at: Duration,
-    /// It has logged that another cluster has its name.
+    /// True once an error about a second cluster with the same name was logged.
     has_met_other_cluster: bool,
     exchange: Duration,
     rng: StdRng,
@@ -77,7 +77,7 @@ pub(crate) struct Gossip {
     outbox: Vec<(SocketAddr, Rumour)>,
 }
 
-/// How long a record is passed on after its machine has fallen silent.
+/// Returns the time for which `record` is still disseminated after its machine falls silent.
 const fn spread_for(record: &Record) -> Duration {
     if record.has_left { LEFT_SPREAD_MAX } else { SILENT_MAX }
 }
@@ -106,17 +106,17 @@ impl Gossip {
         }
     }
 
-    /// This machine, as the others are to know it.
+    /// Returns this machine's record.
     pub(crate) const fn me(&self) -> &Record {
         &self.me
     }
 
-    /// The identity to which others introduce themselves.
+    /// Returns this machine's SWIM identity.
     pub(crate) const fn peer(&self) -> &Peer {
         self.swim.identity()
     }
 
-    /// Changes what this machine says of itself.
+    /// Applies `change` to this machine's record, and increments the record's version if the record changed.
     pub(crate) fn say(&mut self, change: impl FnOnce(&mut Record)) {
         let before = self.me.clone();
         change(&mut self.me);
@@ -126,12 +126,12 @@ impl Gossip {
         }
     }
 
-    /// From now on the machines of other clusters are ignored.
+    /// Sets the cluster ID. Machines of other clusters are ignored afterwards.
     pub(crate) const fn set_cluster(&mut self, cluster: Option<u64>) {
         self.cluster = cluster;
     }
 
-    /// Takes a later start than a process with this machine's data, if there is one. The others believe the record with the latest start.
+    /// Raises this machine's start counter above that of a clone, if any. Other machines keep the record with the highest start counter.
     pub(crate) fn supersede_clone(&mut self) {
         let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else { return };
         self.supersede_at = self.now + SUPERSEDE_EVERY;
@@ -141,12 +141,12 @@ impl Gossip {
         self.broadcast();
     }
 
-    /// Where a machine receives datagrams.
+    /// Returns the UDP address of `machine`.
     pub(crate) fn endpoint(&self, machine: MachineId) -> Option<SocketAddr> {
         self.records.get(machine).map(|record| record.endpoint)
     }
 
-    /// Introduces this machine to one that was found at a seed.
+    /// Stores the record from a `Hello` or `Here` message, and announces this machine to its sender through SWIM.
     pub(crate) fn meet(&mut self, now: Duration, peer: Peer, record: Record) {
         self.now = now;
         self.take(vec![record]);
@@ -155,7 +155,7 @@ impl Gossip {
         }
     }
 
-    /// When [`advance`](Self::advance) is to be called next.
+    /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
         self.timers.keys().next().map_or(self.exchange, |(at, _)| self.exchange.min(*at))
     }
@@ -178,7 +178,7 @@ impl Gossip {
         }
     }
 
-    /// Forgets machines that are long gone or whose address another one has, and announces this one to those that it has just heard of.
+    /// Drops machines that have long been silent or whose address was reused, and announces this machine to newly learned machines.
     fn look_after_the_silent(&mut self) {
         let now = self.now;
         let is_succeeded = |old: &Record| {
@@ -208,7 +208,7 @@ impl Gossip {
         self.silent.get(&machine).map_or(Duration::ZERO, |since| self.now.saturating_sub(*since))
     }
 
-    /// Records of the dead are not passed on, or a machine that has forgotten one would learn it again.
+    /// Returns true if `record` is still disseminated. Records of dead machines are not, because a machine that dropped them would relearn them.
     fn spreads(&self, record: &Record) -> bool {
         self.silence(record.machine) < spread_for(record)
     }
@@ -261,7 +261,7 @@ impl Gossip {
     fn take(&mut self, records: Vec<Record>) {
         for record in records {
             if record.machine == self.me.machine {
-                // An earlier start of this machine, or a copy of its data that runs elsewhere.
+                // The record is from an earlier start of this machine, or from a clone of its data that runs elsewhere.
                 let (start, me) = (record.version.start, &self.me);
                 if start >= me.version.start
                     && record.started_at != me.started_at
@@ -301,7 +301,7 @@ impl Gossip {
         self.silent.entry(machine).or_insert(since);
     }
 
-    /// Calls SWIM, and keeps what it wants to have done.
+    /// Runs `call` on the SWIM state, and collects the resulting messages, timers and notifications.
     fn of_swim(
         &mut self,
         call: impl FnOnce(&mut Swim, &mut AccumulatingRuntime<Peer>) -> Result<(), foca::Error>,
@@ -330,16 +330,16 @@ impl Gossip {
         }
     }
 
-    /// Sends this machine's record to all others at once, because its process may end before an exchange.
+    /// Sends this machine's record to all machines immediately, because the process may exit before the next exchange.
     pub(crate) fn broadcast(&mut self) {
         let others = self.swim.iter_members().map(|member| member.id().endpoint);
         self.outbox.extend(others.map(|to| (to, Rumour::Records(vec![self.me.clone()]))));
     }
 
-    /// A machine that counts as dead has sent from there. SWIM ignores it until it takes a new incarnation, so it has to learn that.
+    /// Sends `TakenForDead` if the machine at `endpoint` is marked as dead. SWIM ignores that machine until it takes a new incarnation.
     fn tell_if_dead(&mut self, endpoint: SocketAddr) {
         let known = || self.swim.iter_membership_state().filter(|member| member.id().endpoint == endpoint);
-        // Other machines may have been there before it. It knows which one it is.
+        // Several machines may have had this address. The receiver reacts only to its own identity.
         if known().all(|member| member.state() == State::Down) {
             self.outbox.extend(known().map(|member| (endpoint, Rumour::TakenForDead(member.id().clone()))));
         }
@@ -349,7 +349,7 @@ impl Gossip {
         self.swim.iter_members().any(|member| member.id().machine == machine && member.state() != State::Down)
     }
 
-    /// What there is to send.
+    /// Takes the messages to send.
     pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, Rumour)> {
         std::mem::take(&mut self.outbox)
     }
@@ -358,14 +358,14 @@ impl Gossip {
         Some(self.silence(of.machine)).filter(|silence| *silence >= SILENT_MAX && !of.has_left)
     }
 
-    /// The machines that are suspected.
+    /// Returns the suspected machines.
     #[cfg(test)]
     pub(crate) fn suspects(&self) -> impl Iterator<Item = MachineId> {
         let silent = self.silent.keys().filter_map(|machine| self.records.get(*machine));
         silent.filter(|record| self.suspicion(record).is_some()).map(|record| record.machine)
     }
 
-    /// All machines that were heard of, this one included, but for those of another cluster.
+    /// Returns all known machines, including this machine and excluding machines of other clusters.
     pub(crate) fn machines(&self) -> Vec<Machine> {
         let machine = |record: &Record| Machine {
             id: record.machine,

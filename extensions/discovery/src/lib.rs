@@ -1,5 +1,5 @@
-//! Machines find each other, form a cluster of quorate, and keep it whole. The same command line starts each of them: it names some seeds,
-//! not the members.
+//! Gossip-based discovery for quorate: machines find each other, bootstrap a cluster and replace dead members. Every machine starts with the
+//! same command line, which lists a few seeds instead of the members.
 //!
 //! ```no_run
 //! use std::error::Error;
@@ -13,7 +13,7 @@
 //!     let config = DiscoveryConfig::default().expected(3).secret(Some(secret.clone()));
 //!     let discovery = config.start("orders", seeds, "0.0.0.0:7000", "/var/lib/orders").await?;
 //!
-//!     let place = discovery.assignment().await?; // once the others are there
+// waits for the other machines
 //!     let transport = Tcp::listen("0.0.0.0:7000").await?.with_peers(place.node, place.peers).with_secret(secret);
 //!     let builder = Node::builder("orders", place.node, place.members, state)
 //!         .engine::<Raft>()
@@ -25,13 +25,13 @@
 //! }
 //! ```
 //!
-//! * **A cluster begins once**, when as many machines as expected are there. They vote on its initial members, as in Paxos; two halves that
-//!   cannot see each other never begin two.
-//! * **Later machines join** as learners. The leader promotes them where voters are missing, and the others are standbys.
-//! * **Gossip is a hint.** It reports addresses and silent machines. Only the log decides the membership, so wrong rumours may delay, and
-//!   lose nothing.
+//! * **A cluster is bootstrapped once**, when the expected number of machines is running. The machines choose the initial members by Paxos,
+//!   so a network partition never creates 2 clusters.
+//! * **Later machines join** as learners. The leader promotes learners if voters are missing. The other learners are standbys.
+//! * **Gossip is a hint.** Gossip reports addresses and suspected machines, but only the log decides the membership. Wrong gossip can cause
+//!   delays, but no data loss.
 //!
-//! `docs/discovery.md` shows it on three machines and on Kubernetes.
+//! `docs/discovery.md` has examples for 3 machines and for Kubernetes.
 
 mod addresses;
 mod agent;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A random number that a machine draws at its first start and keeps with its data. A wiped machine is another one.
+/// A random ID that a machine generates at its first start and stores with its data. A wiped machine gets a new ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct MachineId(pub(crate) u64);
 
@@ -23,30 +23,31 @@ impl fmt::Debug for MachineId {
     }
 }
 
-/// What gossip says of a machine. It is a hint: it may be out of date, and the log decides the membership.
+/// The state of a machine according to gossip. Only a hint: the state may be stale, and the log decides the membership.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Machine {
-    /// The machine.
+    /// The machine's ID.
     pub id: MachineId,
-    /// Where the other members reach its node, as `host:port`.
+    /// The `host:port` at which other members reach the machine's node.
     pub address: String,
-    /// Its node, once it has one.
+    /// The ID of the machine's node, once assigned.
     pub node: Option<NodeId>,
-    /// How long it has been silent, once it has answered no machine and refuted nothing for two seconds. The suspicion grows with this time.
+    /// The duration of the machine's silence, if the machine is suspected. A machine is suspected after 2 s without responding to any probe or
+    /// refuting the suspicion. A longer duration makes a failure more likely.
     pub suspected_for: Option<Duration>,
-    /// It has left the cluster on purpose, so its silence is not suspicious.
+    /// Whether the machine has left the cluster on purpose. Such a machine is never suspected.
     pub has_left: bool,
-    /// Where it receives gossip.
+    /// The UDP address for gossip.
     pub(crate) endpoint: SocketAddr,
-    /// When it started, in ms since 1970 by its own clock.
+    /// The start time, in milliseconds since the Unix epoch on the machine's own clock.
     pub(crate) started_at: u64,
-    /// The cluster that it belongs to.
+    /// The ID of the machine's cluster.
     pub(crate) cluster: Option<u64>,
 }
 
 impl Machine {
-    /// Whether it is neither suspected nor has left.
+    /// Returns true if the machine is not suspected and has not left.
     pub const fn is_alive(&self) -> bool {
         self.suspected_for.is_none() && !self.has_left
     }

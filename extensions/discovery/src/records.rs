@@ -1,4 +1,4 @@
-//! [`Records`]: what each machine says of itself. Each record travels whole, and the newest version replaces the others.
+//! [`Records`]: the latest known record of each machine. Records are sent whole, and a newer version replaces an older version.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,26 +8,26 @@ use serde::{Deserialize, Serialize};
 use crate::machine::MachineId;
 use crate::version_vector::{Version, VersionVector};
 
-/// What a machine says of itself.
+/// The state that a machine publishes about itself through gossip.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) machine: MachineId,
     pub(crate) version: Version,
-    /// Where it receives datagrams.
+    /// The UDP address for gossip.
     pub(crate) endpoint: SocketAddr,
-    /// Where the other members reach its node.
+    /// The `host:port` at which other members reach the machine's node.
     pub(crate) address: String,
-    /// In ms since 1970, by its own clock.
+    /// The start time, in milliseconds since the Unix epoch on the machine's own clock.
     pub(crate) started_at: u64,
-    /// Its node, once it has one.
+    /// The ID of the machine's node, once assigned.
     pub(crate) node: Option<u64>,
-    /// The cluster that it belongs to, if any.
+    /// The ID of the machine's cluster, if any.
     pub(crate) cluster: Option<u64>,
-    /// Its node was removed on purpose.
+    /// True if the machine's node was removed on purpose.
     pub(crate) has_left: bool,
 }
 
-/// More machines than this are not taken in.
+/// Maximum number of records. Records of further machines are ignored.
 pub(crate) const MACHINES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl Records {
         self.0.values()
     }
 
-    /// Takes in a record if it is news.
+    /// Stores `record` if it is newer than the known version, and returns whether it was stored.
     pub(crate) fn take(&mut self, record: Record) -> bool {
         let known = self.0.get(&record.machine);
         let is_new = known.map_or(self.0.len() < MACHINES_MAX, |known| known.version < record.version);
@@ -60,7 +60,7 @@ impl Records {
         self.0.values().map(|record| (record.machine, record.version)).collect()
     }
 
-    /// The records that the other side lacks.
+    /// Returns the records that are newer than their versions in `theirs`.
     pub(crate) fn newer_than(&self, theirs: &VersionVector) -> impl Iterator<Item = &Record> {
         self.0.values().filter(|record| record.version > theirs.get(record.machine))
     }

@@ -1,20 +1,20 @@
-//! [`Seeds`]: the addresses that every machine is given, and which machine answers at each.
+//! [`Seeds`]: the configured seed addresses, and the machine found at each address.
 
 use std::net::SocketAddr;
 
 use crate::machine::MachineId;
 
-/// For each seed the addresses behind its name, and the machine that answers there.
+/// The resolved addresses of each seed, each with the machine that responded there.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Seeds(Vec<Vec<(SocketAddr, Option<MachineId>)>>);
 
 impl Seeds {
-    /// So many seeds, whose names are not resolved yet.
+    /// Creates `count` unresolved seeds.
     pub(crate) fn new(count: usize) -> Self {
         Self(vec![Vec::new(); count])
     }
 
-    /// The name of a seed was resolved.
+    /// Replaces the addresses of a seed. Unchanged addresses keep their machines.
     pub(crate) fn resolve(&mut self, seed: usize, addresses: Vec<SocketAddr>) {
         let Some(known) = self.0.get_mut(seed) else { return };
         let with_machine = |address| known.iter().copied().find(|(known, _)| *known == address);
@@ -22,13 +22,13 @@ impl Seeds {
             addresses.into_iter().map(|address| with_machine(address).unwrap_or((address, None))).collect();
     }
 
-    /// A machine has answered at this address.
+    /// Records that `machine` has responded at the address `at`.
     pub(crate) fn answered(&mut self, at: SocketAddr, machine: MachineId) {
         let there = self.0.iter_mut().flatten().filter(|(address, _)| *address == at);
         there.for_each(|(_, found)| *found = Some(machine));
     }
 
-    /// Forgets the machines that are not alive, and returns the addresses at which none is known.
+    /// Clears the machines that are not alive, and returns the addresses without a known machine.
     pub(crate) fn vacant(&mut self, is_alive: impl Fn(MachineId) -> bool) -> Vec<SocketAddr> {
         self.0.iter_mut().flatten().for_each(|(_, machine)| *machine = machine.filter(|it| is_alive(*it)));
         self.0
@@ -39,8 +39,8 @@ impl Seeds {
             .collect()
     }
 
-    /// How many seeds a set of machines covers, and how many there are. It covers a name with several addresses if it is at most of
-    /// them. So two sets that each cover a majority of the seeds share a machine.
+    /// Returns the number of seeds that the set `has` covers, and the total number of seeds. A set covers a seed if it contains the machines at
+    /// a majority of the seed's addresses. Any 2 sets that each cover a majority of the seeds therefore intersect.
     pub(crate) fn covered(&self, has: impl Fn(MachineId) -> bool) -> (usize, usize) {
         let is_covered = |seed: &&Vec<(SocketAddr, Option<MachineId>)>| {
             seed.iter().filter(|(_, machine)| machine.is_some_and(&has)).count() * 2 > seed.len()
@@ -57,7 +57,7 @@ pub(crate) mod tests {
         ([10, 0, 0, machine as u8], 7000).into()
     }
 
-    /// Seeds with these machines behind their names, of which some have answered.
+    /// Returns seeds that resolve to the machines in `names`. The machines selected by `has_responded` are known.
     pub(crate) fn seeds(names: &[&[u64]], has_answered: impl Fn(u64) -> bool) -> Seeds {
         let mut seeds = Seeds::new(names.len());
         for (seed, machines) in names.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! [`StateFile`]: keeps what a machine must not forget about its cluster, in the file `discovery` beside the log.
+//! [`StateFile`]: stores a machine's persistent state in the file `discovery`, next to the log.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -12,24 +12,24 @@ use crate::bootstrap::{InitialMembers, Vote};
 use crate::error::DiscoveryError;
 use crate::machine::MachineId;
 
-/// What a machine must not forget.
+/// The persistent state of a machine.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) machine: MachineId,
-    /// Counts the starts of this machine.
+    /// The number of starts of this machine.
     pub(crate) start: u64,
     pub(crate) vote: Vote,
-    /// The cluster, once the machine knows it.
+    /// The bootstrap decision, once known.
     pub(crate) initial: Option<InitialMembers>,
-    /// The node as which the cluster has added it, if it is no initial member.
+    /// The node ID that the leader assigned, if the machine is not an initial member.
     pub(crate) node: Option<u64>,
-    /// The highest node that this machine has heard of, also if that was removed since.
+    /// The highest node ID that this machine has seen, including removed nodes.
     pub(crate) last_node: u64,
-    /// Where the members were when this machine last heard of them.
+    /// The last known address of each member.
     pub(crate) peers: Vec<(u64, String)>,
 }
 
-/// `QDISC`, a version, and then a checksum of the rest.
+/// The file header: the magic `QDISC` and a version byte. A CRC32C of the body follows.
 const HEAD: &[u8; 6] = b"QDISC\x01";
 const NAME: &str = "discovery";
 
@@ -37,7 +37,7 @@ const NAME: &str = "discovery";
 pub(crate) struct StateFile(PathBuf, fs::OpenOptions);
 
 impl StateFile {
-    /// Opens the file in this folder, which is created. `None` if the machine has no state yet.
+    /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the file does not exist.
     pub(crate) fn open(folder: &Path, owner_only: bool) -> Result<(Self, Option<State>), DiscoveryError> {
         let path = folder.join(NAME);
         let failed = |error| DiscoveryError::of_file(&path, &error);
@@ -62,7 +62,7 @@ impl StateFile {
         &self.0
     }
 
-    /// Returns once the state is on disk.
+    /// Replaces the file atomically, and returns once `state` is durable.
     pub(crate) fn save(&self, state: &State) -> io::Result<()> {
         let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
         let new = self.0.with_extension("new");
@@ -73,7 +73,7 @@ impl StateFile {
         file.sync_all()?;
         fs::rename(&new, &self.0)?;
         match self.0.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all()) {
-            // Some file systems cannot sync a folder.
+            // Some file systems cannot sync a directory.
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
             synced => synced,
         }
@@ -133,7 +133,7 @@ mod tests {
             assert_eq!(decode(&flipped), None, "byte {at}");
             assert_eq!(decode(&whole[..at]), None, "{at} bytes");
         }
-        // Damage that the checksum does not show.
+        // Corruption with a valid checksum must not cause a panic.
         for at in HEAD.len() + 4..whole.len() {
             for byte in 0..=u8::MAX {
                 let mut body = whole[HEAD.len() + 4..].to_vec();

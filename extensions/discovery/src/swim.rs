@@ -1,4 +1,4 @@
-//! [`Swim`]: how the crate `foca` is set up, which decides what machines live.
+//! [`Swim`]: the configuration of `foca`, the SWIM failure detector.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -13,17 +13,17 @@ use crate::records::Record;
 
 pub(crate) type Swim = Foca<Peer, PostcardCodec, StdRng, NoCustomBroadcast>;
 
-/// A machine as SWIM knows it.
+/// The SWIM identity of a machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Peer {
     pub(crate) machine: MachineId,
-    /// Counts its starts, and how often others took it for dead.
+    /// The machine's start counter, and the number of times that it was declared dead since that start.
     incarnation: (u64, u32),
     pub(crate) endpoint: SocketAddr,
 }
 
 impl Peer {
-    /// A machine as it was at its start.
+    /// Returns the identity that the machine of `record` had at its start.
     pub(crate) const fn of(record: &Record) -> Self {
         Self { machine: record.machine, incarnation: (record.version.start, 0), endpoint: record.endpoint }
     }
@@ -32,7 +32,7 @@ impl Peer {
 impl foca::Identity for Peer {
     type Addr = MachineId;
 
-    /// A machine that was taken for dead comes back at once.
+    /// Returns the next incarnation, so that a machine that was declared dead rejoins immediately.
     fn renew(&self) -> Option<Self> {
         let (start, returns) = self.incarnation;
         Some(Self { incarnation: (start, returns.wrapping_add(1)), ..self.clone() })
@@ -47,12 +47,12 @@ impl foca::Identity for Peer {
     }
 }
 
-/// How often a machine probes another one, and how long it waits for a direct answer.
+/// Interval between probes.
 const PROBE_EVERY: Duration = Duration::from_millis(200);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
-/// A machine that has not answered a probe has so long to refute the suspicion.
+/// Time in which a machine that missed a probe can refute the suspicion.
 pub(crate) const SILENT_MAX: Duration = Duration::from_millis(1800);
-/// Fits into a packet of any network.
+/// Maximum size of a SWIM packet: 1,200 bytes, which fit the MTU of any network.
 const SWIM_BYTES_MAX: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1199);
 
 fn periodically(frequency: Duration, members: usize) -> Option<PeriodicParams> {
@@ -67,7 +67,7 @@ pub(crate) fn config() -> Config {
         max_transmissions: NonZeroU8::MIN.saturating_add(11),
         suspect_to_down_after: SILENT_MAX,
         max_packet_size: SWIM_BYTES_MAX,
-        // It would also tell members that have refuted the suspicion. `TakenForDead` does not.
+        // foca would also notify members that have refuted the suspicion. `TakenForDead` does not.
         notify_down_members: false,
         periodic_announce: periodically(Duration::from_secs(5), 1),
         periodic_announce_to_down_members: periodically(Duration::from_secs(2), 2),

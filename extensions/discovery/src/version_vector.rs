@@ -1,4 +1,4 @@
-//! [`VersionVector`]: how much one machine knows of each. *Patterns of Distributed Systems*, "Version Vector".
+//! [`VersionVector`]: the known record version of each machine. *Patterns of Distributed Systems*, "Version Vector".
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
 
-/// The version of a record: it grows with each start of its machine, and with each change in between. Only the machine itself counts on.
+/// The version of a record. Increases with each start of the record's machine and with each change. Only that machine increments the version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Version {
     pub(crate) start: u64,
     pub(crate) change: u64,
 }
 
-/// For each machine the newest version that is known. A machine that is not in it counts as [`Version::default`].
+/// The latest known version for each machine. A missing machine has [`Version::default`].
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct VersionVector(BTreeMap<MachineId, Version>);
 
@@ -23,13 +23,13 @@ impl VersionVector {
         self.0.get(&machine).copied().unwrap_or_default()
     }
 
-    /// A checksum: two machines that have the same one need not compare their vectors.
+    /// Returns a checksum of the vector. Machines with equal checksums skip the comparison of their vectors.
     pub(crate) fn digest(&self) -> u32 {
         let words = self.0.iter().flat_map(|(machine, version)| [machine.0, version.start, version.change]);
         words.fold(0, |digest, word| crc32c::crc32c_append(digest, &word.to_le_bytes()))
     }
 
-    /// Whether it has a newer version than the other of any machine.
+    /// Returns true if this vector has a newer version than `other` for any machine.
     fn exceeds(&self, other: &Self) -> bool {
         self.0.iter().any(|(machine, version)| *version > other.get(*machine))
     }
@@ -41,7 +41,7 @@ impl FromIterator<(MachineId, Version)> for VersionVector {
     }
 }
 
-/// `None` if each has something newer than the other.
+/// Concurrent vectors, where each has a version that the other lacks, are unordered.
 impl PartialOrd for VersionVector {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         match (self.exceeds(other), other.exceeds(self)) {

@@ -1,4 +1,4 @@
-//! Machines with real nodes, sockets and files, in one process.
+//! Integration tests with real nodes, sockets and files, in a single process.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The folders of the machines, and the ports that they may have. Three of these are the seeds.
+/// The data directories, ports and configuration of a test's machines. The 3 ports from `first_seed` on are the seeds.
 struct Site {
     folder: TempDir,
     ports: [u16; 8],
@@ -44,18 +44,18 @@ impl Site {
         format!("127.0.0.1:{}", self.ports[port])
     }
 
-    /// Starts the machine that has this folder, at one of the ports.
+    /// Starts the machine with the data directory `directory`, at the port with index `port`.
     async fn start(&self, folder: &str, port: usize) -> Running {
         let (folder, address) = (self.folder.path().join(folder), self.address(port));
         let seeds = [0, 1, 2].map(|seed| self.address(self.first_seed + seed));
-        // The sockets of a machine that was stopped here close a moment later.
+        // Retry, because the sockets of a stopped machine close asynchronously.
         let start = async || self.config.clone().start("site", &seeds, &address, &folder).await.ok();
         let discovery = eventually("its port", start).await;
         let place = timeout(PATIENCE, discovery.assignment()).await.expect("it gets a place").unwrap();
         let is_own = |machine: &Machine| machine.node == Some(place.node) && machine.address == address;
         assert!(discovery.machines().iter().any(is_own), "`machines` lacks the assigned node");
         let listener = eventually("its port", async || Tcp::listen(&address).await.ok()).await;
-        // The storage cannot tell an image of a whole disk from the original.
+        // With `AcceptMoved`, a copied directory behaves like a whole-disk image, which the storage cannot detect.
         let log = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
         let builder = Node::builder("site", place.node, place.members, Sum::default())
             .engine::<Raft>()
@@ -72,7 +72,7 @@ impl Site {
         copy(&self.folder.path().join(folder), &self.folder.path().join("image"));
     }
 
-    /// A cluster that has counted to 1.
+    /// Starts a cluster of 3 machines, and increments its sum to 1.
     async fn three(&self) -> [Running; 3] {
         let three: [Running; 3] =
             tokio::join!(self.start("a", 0), self.start("b", 1), self.start("c", 2)).into();
@@ -96,7 +96,7 @@ impl Running {
             .await;
     }
 
-    /// Adds until the sum is at least this. A busy machine may leave the outcome of a write unknown.
+    /// Increments until the sum is at least `sum`. On an overloaded machine, the outcome of a write may be unknown.
     async fn count_to(&self, sum: u64) {
         while self.sum().await < sum {
             let _ = self.node.propose(1).await;
@@ -156,7 +156,7 @@ async fn a_cluster_whose_machines_all_return_elsewhere_one_after_the_other_serve
     for running in site.three().await {
         running.stop().await;
     }
-    site.first_seed = 3; // as names of seeds would follow
+    site.first_seed = 3; // as if the seeds' DNS names had moved too
     let three = [site.start("a", 3).await, site.start("b", 4).await, site.start("c", 5).await];
     for (running, port) in three.iter().zip(3..) {
         running
@@ -184,7 +184,7 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
     leaver.stop().await;
     stays.until("the promotion", |members| members.is_voter(stand_by.id()) && !members.contains(left)).await;
 
-    // This one falls silent later, and is suspected.
+    // This machine stops without leaving, so it must be suspected.
     killed.stop().await;
     let note = format!("node {dead} at");
     let is_noted = async || {
@@ -265,7 +265,7 @@ async fn clone_of_a_running_machine_is_refused_and_the_original_keeps_its_addres
     site.take_image("c");
     let original = site.start("c", 2).await;
     original.count_to(2).await;
-    // A later start makes gossip prefer the clone.
+    // A higher start counter makes gossip prefer the clone.
     site.start("image", 3).await.stop().await;
     let clone = site.start("image", 3).await;
     for running in [&first, &clone] {
@@ -308,7 +308,7 @@ async fn older_image_at_a_new_address_waits_for_the_operator_if_moves_are_not_fo
     let reads: [_; 2] = tokio::join!(one, other).into();
     assert!(!reads.iter().any(|read| matches!(read, Ok(Ok(_)))), "{reads:?}");
 
-    // The operator has found the newest disk, and confirms its new address.
+    // The operator has found the most recent disk, and confirms its new address.
     image.stop().await;
     let first = site.start("a", 0).await;
     assert!(second.sum().await >= 22);

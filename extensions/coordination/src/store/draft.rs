@@ -1,4 +1,4 @@
-//! [`Draft`]: carries out the changes of one request, which become one revision.
+//! [`WriteTxn`]: executes the writes of a single request, which form a single revision.
 
 use crate::contents::Contents;
 use crate::event::Event;
@@ -11,7 +11,7 @@ use crate::store::plan::Plan;
 use crate::transaction::steps::{Branches, Step, steps};
 use crate::transaction::{Operation, OperationAnswer, Put, PutLease, Transaction, TransactionAnswer};
 
-/// The changes of one request.
+/// Write access to the keys and leases, with the events of the revision in progress.
 pub(crate) struct Draft<'a> {
     contents: &'a mut Contents,
     leases: &'a mut Leases,
@@ -23,12 +23,12 @@ impl<'a> Draft<'a> {
         Self { contents, leases, events: Vec::new() }
     }
 
-    /// Makes the changes a revision, and returns them.
+    /// Records the collected events as the next revision.
     pub(crate) fn commit(self) {
         self.contents.commit(self.events);
     }
 
-    /// Carries out a transaction as planned.
+    /// Executes and commits `transaction`, taking the branches that `plan` has chosen.
     pub(crate) fn transact(mut self, transaction: &Transaction, mut plan: Plan) -> TransactionAnswer {
         let succeeded = plan.next_outcome();
         let Transaction { success, failure, .. } = transaction;
@@ -72,7 +72,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The store's revision, with the changes made so far.
+    /// Returns the store's revision, including the uncommitted changes.
     fn revision(&self) -> crate::Revision {
         let revision = self.contents.revision();
         if self.events.is_empty() { revision } else { revision.next() }
@@ -95,7 +95,7 @@ impl<'a> Draft<'a> {
         previous
     }
 
-    /// Deletes these keys, and returns how many there were.
+    /// Deletes the keys in `range`, and returns their number.
     fn delete(&mut self, range: &KeyRange) -> usize {
         let mut keys = Vec::new();
         self.contents
@@ -107,7 +107,7 @@ impl<'a> Draft<'a> {
         keys.len()
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Removes a lease and deletes its keys.
     pub(crate) fn end_lease(&mut self, lease: LeaseId) {
         for key in self.leases.remove(lease).into_iter().flatten() {
             self.events.extend(self.contents.delete(&key));

@@ -1,4 +1,4 @@
-//! [`Export`]: the keys and their history, read out for a store of another kind.
+//! [`Export`]: reads out the keys and their history, for migration to another kind of store.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::revision::Revision;
 
-/// The changes that give some [`Contents`], in the order of their revisions: the last put of each key from before the compaction, without
-/// its predecessor, and then every change since. An [`Import`](crate::Import) takes them back. Cloning is cheap.
+/// An iterator over the events that rebuild a [`Contents`], in revision order. Yields the last put of each key from before the compaction,
+/// without a previous value, and then every later event. An [`Import`](crate::Import) accepts these events. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct Export {
-    /// The keys just before the oldest revision that can be read.
+    /// The keys as of the revision before the compaction revision, sorted by `mod_revision`.
     oldest: Arc<[Arc<KeyValue>]>,
     oldest_taken: usize,
     history: History,
-    /// The changes of the revision before `next`.
+    /// The events of the revision before `next`.
     events: Arc<[Event]>,
     events_taken: usize,
     next: Revision,
 }
 
 impl Contents {
-    /// Reads out the keys and their history. It sorts the keys from before the compaction, so call it where nobody waits.
+    /// Exports the keys and their history. Sorts all keys from before the compaction, so call it off the latency-critical path.
     pub fn export(&self) -> Export {
         let mut oldest = Vec::new();
         self.visit(&KeyRange::all(), self.compacted().prev(), |pair| oldest.push(pair.clone()));
@@ -41,7 +41,7 @@ impl Contents {
 }
 
 impl Export {
-    /// How many keys it has sorted. Each takes 8 bytes; all else is shared with the contents.
+    /// Returns the number of keys that the export has sorted. Each key takes 8 bytes. All other data is shared with the contents.
     pub fn sorted_keys(&self) -> usize {
         self.oldest.len()
     }

@@ -1,4 +1,4 @@
-//! [`Import`]: builds a store from the changes that a store of another kind has kept.
+//! [`Import`]: builds a store from the history of another kind of store.
 
 use std::mem;
 use std::sync::Arc;
@@ -15,48 +15,48 @@ use crate::revision::Revision;
 use crate::store::Store;
 use crate::store::leases::{TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 
-/// Builds a [`Store`] from changes in the order of their revisions, such as those of an [`Export`](crate::Export). The same calls give the
-/// same store.
+/// A builder that creates a [`Store`] from changes in revision order, such as those of an [`Export`](crate::Export). Deterministic: the same
+/// calls build the same store.
 ///
-/// Keys keep their revisions and versions. The store's history has no gaps: where a revision is missing, or a change does not follow from
-/// the one before, the store is compacted up to there.
+/// Keys keep their revisions and versions. The store's history cannot have gaps. If a revision is missing, or a change is inconsistent with
+/// the key's previous state, the store is compacted up to that point.
 #[derive(Debug)]
 pub struct Import {
     store: Store,
     /// The revision of the last change.
     newest: Revision,
-    /// Its changes so far.
+    /// The events of revision `newest` so far.
     events: Vec<Event>,
 }
 
 impl Import {
-    /// Begins a store whose oldest readable revision is this one.
+    /// Starts an import whose oldest readable revision is `compacted`.
     pub fn new(compacted: Revision) -> Self {
         let mut store = Store::default();
         store.contents.set_revisions(Revision::FIRST, compacted);
-        // Leases count measured time from the start: no wall clock of the new cluster ends one early.
+        // Use monotonic time from the start, so that no wall clock of the new cluster expires a lease early.
         store.leases.elapse(0, 0);
         Self { store, newest: Revision::FIRST, events: Vec::new() }
     }
 
-    /// Adds a lease, which begins anew. Its TTL is brought within the store's limits.
+    /// Adds a lease, which restarts with its full TTL. The TTL is clamped to the store's limits.
     pub fn lease(&mut self, lease: LeaseId, ttl_seconds: u64) {
         if lease.0 != 0 && self.store.leases.get(lease).is_none() {
             self.store.leases.grant(lease, ttl_seconds.clamp(TTL_SECONDS_MIN, TTL_SECONDS_MAX));
         }
     }
 
-    /// Puts a key, at its `mod_revision`.
+    /// Puts a key at its `mod_revision`.
     ///
     /// # Errors
-    /// If that revision lies before the one of the last change, or is that of a new store.
+    /// Fails if `mod_revision` is below the revision of the previous change, or is [`Revision::FIRST`].
     pub fn put(&mut self, pair: KeyValue) -> Result<(), Failure> {
         self.begin(pair.mod_revision)?;
         self.events.push(self.store.contents.put_as_stated(pair));
         Ok(())
     }
 
-    /// Deletes a key, which a compaction may have left out.
+    /// Deletes a key at `revision`. The key may be missing, because the source may have compacted its put.
     ///
     /// # Errors
     /// As [`put`](Self::put).
@@ -66,7 +66,8 @@ impl Import {
         Ok(())
     }
 
-    /// The store, at this revision at least. A key whose lease was not added gets that lease with the longest TTL, so that the key stays.
+    /// Returns the store, at `revision` or later. A lease that a key references but that was not added is created with the maximum TTL, so
+    /// that the key is kept.
     pub fn finish(mut self, revision: Revision) -> Store {
         self.commit();
         let Store { contents, leases, .. } = &mut self.store;
@@ -84,7 +85,7 @@ impl Import {
         self.store
     }
 
-    /// Makes this the revision of the next change.
+    /// Makes `revision` the revision of the next change, and commits the previous revision.
     fn begin(&mut self, revision: Revision) -> Result<(), Failure> {
         if revision < self.newest || revision == Revision::FIRST {
             return Err(Failure(format!("a change of revision {revision} follows revision {}", self.newest)));
@@ -99,7 +100,7 @@ impl Import {
         Ok(())
     }
 
-    /// Makes the last changes a revision of the history, unless they are from before the compaction.
+    /// Appends the pending events to the history, unless their revision is compacted.
     fn commit(&mut self) {
         let (events, contents) = (mem::take(&mut self.events), &mut self.store.contents);
         let mut compacted = contents.compacted();
@@ -107,7 +108,7 @@ impl Import {
             compacted = compacted.max(self.newest);
         }
         contents.set_revisions(self.newest.prev(), compacted);
-        // The history numbers its revisions by their places, so nothing may be left of it before a gap.
+        // The history is indexed by position, so everything before a gap must be removed.
         contents.reclaim(usize::MAX);
         if self.newest >= compacted {
             contents.commit(events);
@@ -115,8 +116,8 @@ impl Import {
     }
 }
 
-/// Whether the store itself would have made this change of what was there before. Only the oldest revision of an imported history has
-/// others.
+/// Returns true if `event` is consistent with its previous value, as all events created by the store are. Only the oldest revision of an
+/// imported history can contain inconsistent events.
 pub(super) fn follows(event: &Event) -> bool {
     let now = &event.now;
     match &event.before {
@@ -129,7 +130,7 @@ pub(super) fn follows(event: &Event) -> bool {
     }
 }
 
-/// Changes that need not follow from what is there.
+/// Writes that take revisions and versions as given, without checking them against the existing key.
 impl Contents {
     pub(super) fn put_as_stated(&mut self, pair: KeyValue) -> Event {
         let (before, now) = (self.get(&pair.key).cloned(), Arc::new(pair));

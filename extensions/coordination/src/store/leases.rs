@@ -1,17 +1,18 @@
-//! [`Leases`]: which leases there are, when they end, and which keys end with them.
+//! [`Leases`]: the replicated lease table, with expiry times and attached keys.
 //!
-//! **A lease never ends early.** Leases have a clock of their own, which no wall clock moves. A member reads it, waits by its monotonic
-//! clock, and proposes that it shows at least the sum ([`keep_time`](crate::keep_time)). So it runs no faster than the fastest monotonic
-//! clock, however many members do that and however late their commands come. One wait counts for [`STEP_MAX_MS`] at most: time stops
-//! while there is no leader, and clients that could not renew a lease meanwhile get the rest of it afterwards.
+//! **A lease never expires early.** Leases use a replicated *lease clock*, which is independent of wall clocks. A member reads the lease
+//! clock, waits on its monotonic clock, and proposes to raise the lease clock to the sum ([`keep_time`](crate::keep_time)). The lease clock
+//! therefore runs no faster than the fastest monotonic clock, regardless of the number of proposers and the delay of their commands. A
+//! single step is capped at [`STEP_MAX_MS`]. The lease clock thus stops while there is no leader, and a client that could not renew during
+//! the outage keeps its remaining TTL.
 //!
-//! A wait may have begun before a renewal, so each lease gets one step more than its TTL. Steps are short while the end of any lease is near,
-//! and long otherwise: a short lease ends soon after its TTL, and long ones cost few entries.
+//! A wait may have started before a renewal, so each lease gets its TTL plus 1 step. Steps are short while any lease is about to expire, and
+//! long otherwise. A short lease thus expires soon after its TTL, and long leases cost few log entries.
 //!
-//! Until a member has measured time, the clock follows log time, in steps of the same limit. Log time may jump several times while
-//! members start whose wall clocks disagree by seconds, and then a lease may end early.
+//! Until the first `Command::Elapsed`, the lease clock follows log time, with the same cap per step. Log time may jump several times if
+//! members start while their wall clocks differ by seconds. A lease may then expire early.
 //!
-//! A client counts from when it asked for the renewal, not from the answer, which may come late.
+//! A client counts the TTL from the time at which it sent the renewal, because the response may be delayed.
 
 use std::time::Duration;
 
@@ -22,37 +23,37 @@ use imbl::{OrdMap, OrdSet};
 use crate::lease_id::LeaseId;
 use crate::mutation::mutated;
 
-/// The longest time that passes between two entries of the log, in milliseconds.
+/// Maximum advance of the lease clock per log entry, in milliseconds.
 pub(crate) const STEP_MAX_MS: u64 = 1000;
-/// The same while a lease ends within [`NEAR_MS`].
+/// Maximum advance of the lease clock per log entry while a lease expires within [`NEAR_MS`], in milliseconds.
 const SHORT_STEP_MAX_MS: u64 = 200;
 const NEAR_MS: u64 = 6000;
-/// In place of the time of the last entry, once members measure time: no entry is later, so log time counts no more.
+/// Sentinel for `Leases::log_time` once the lease clock uses monotonic time. No entry has a later time, so log time has no more effect.
 const MEASURED: LogTime = LogTime(u64::MAX);
-/// The shortest lease.
+/// The minimum TTL.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
-/// The longest lease: 285 years.
+/// The maximum TTL: 285 years.
 pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
 /// The leases of a store.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
-    /// The time of the last entry, or [`MEASURED`].
+    /// The log time of the last applied entry, or [`MEASURED`].
     pub(crate) seen: LogTime,
-    /// How much time has passed for leases, in milliseconds.
+    /// The lease clock, in milliseconds.
     pub(crate) clock_ms: u64,
     by_id: OrdMap<LeaseId, Lease>,
-    /// When each lease ends.
+    /// The leases, ordered by expiry time.
     ends: OrdSet<(u64, LeaseId)>,
     digest: u64,
 }
 
-/// The clock of leases, as a member reads it for its [`Ticker`](crate::Ticker).
+/// A reading of the replicated clock by which leases expire. The input of a [`Ticker`](crate::Ticker).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaseClock {
-    /// How much time has passed for leases.
+    /// The value of the lease clock, in milliseconds.
     pub(crate) now_ms: u64,
-    /// How often time should pass: twice as often as it has to.
+    /// Interval at which the lease clock should be advanced: half the maximum step.
     pub(crate) tick: Duration,
 }
 
@@ -61,24 +62,24 @@ fn digest(id: LeaseId, ttl_seconds: u64) -> u64 {
     u64::from(crc) << 16
 }
 
-/// A lease.
+/// The replicated state of a lease.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Lease {
-    /// How long it lasts after a renewal.
+    /// The TTL, counted from the last renewal.
     pub(crate) ttl_seconds: u64,
-    /// By the clock of leases.
+    /// The expiry time on the lease clock.
     pub(crate) end_ms: u64,
     pub(crate) keys: OrdSet<Bytes>,
 }
 
 impl Leases {
-    /// Lets time pass up to that of the entry that is applied.
+    /// Advances the lease clock by the log time since the previous entry.
     pub(crate) fn advance(&mut self, time: LogTime) {
         self.clock_ms += time.millis_since(self.seen).min(STEP_MAX_MS);
         self.seen = self.seen.max(time);
     }
 
-    /// A member has seen the clock at `since_ms`, and has waited since.
+    /// Advances the lease clock for a member that read the clock at `since_ms` and then waited for `waited_ms`.
     pub(crate) fn elapse(&mut self, since_ms: u64, waited_ms: u64) {
         if !mutated("lease/log-time-counts") {
             self.seen = MEASURED;
@@ -86,7 +87,7 @@ impl Leases {
         self.clock_ms = self.clock_ms.max(since_ms.min(self.clock_ms) + waited_ms.min(self.step_max_ms()));
     }
 
-    /// The most that one wait counts for.
+    /// Returns the current cap on a single step of the lease clock.
     fn step_max_ms(&self) -> u64 {
         if mutated("lease/no-slack") {
             return STEP_MAX_MS;
@@ -95,39 +96,39 @@ impl Leases {
         if is_near { SHORT_STEP_MAX_MS } else { STEP_MAX_MS }
     }
 
-    /// How much longer than its TTL a lease lasts: a member's clock may run a tenth faster than the client's, and a wait may have begun
-    /// before the renewal.
+    /// Returns the safety margin that is added to a TTL. A member's clock may run 10 % faster than the client's clock, and a wait may have
+    /// started before the renewal.
     fn slack_ms(&self, ttl_seconds: u64) -> u64 {
         if mutated("lease/no-slack") {
             return 0;
         }
-        // The end of such a lease is near from its renewal on, so all steps of its life are short.
+        // A short lease is within `NEAR_MS` of its expiry from its renewal on, so all its steps are short.
         let is_short = self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_MS;
         ttl_seconds * 100 + if is_short { SHORT_STEP_MAX_MS } else { STEP_MAX_MS }
     }
 
-    /// When a lease ends that is renewed now.
+    /// Returns the expiry time of a lease that is renewed now.
     fn end_ms(&self, ttl_seconds: u64) -> u64 {
         self.clock_ms + ttl_seconds * 1000 + self.slack_ms(ttl_seconds)
     }
 
-    /// The clock, while there are leases.
+    /// Returns a reading of the lease clock, or `None` if there are no leases.
     pub(crate) fn clock(&self) -> Option<LeaseClock> {
         let tick = Duration::from_millis(self.step_max_ms() / 2);
         (!self.ends.is_empty()).then_some(LeaseClock { now_ms: self.clock_ms, tick })
     }
 
-    /// Whether log time counts no more.
+    /// Returns true if the lease clock uses monotonic time instead of log time.
     pub(crate) fn is_measured(&self) -> bool {
         self.seen == MEASURED
     }
 
-    /// A lease. It is one until its keys are deleted, which may be a little later than its time is over.
+    /// Returns the lease `id`. A lease exists until its keys are deleted, which may be shortly after its expiry time.
     pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.by_id.get(&id)
     }
 
-    /// How much longer a lease lasts.
+    /// Returns the remaining TTL of `lease`, without the safety margin.
     pub(crate) fn left_seconds(&self, lease: &Lease) -> u64 {
         let slack_ms = self.slack_ms(lease.ttl_seconds);
         lease.end_ms.saturating_sub(self.clock_ms).saturating_sub(slack_ms).div_ceil(1000)
@@ -141,14 +142,14 @@ impl Leases {
         self.place(id, ttl_seconds, self.end_ms(ttl_seconds));
     }
 
-    /// A lease as a snapshot holds it. Its keys are attached afterwards.
+    /// Inserts a lease with the given expiry time. The caller attaches its keys afterwards.
     pub(crate) fn place(&mut self, id: LeaseId, ttl_seconds: u64, end_ms: u64) {
         self.digest = self.digest.wrapping_add(digest(id, ttl_seconds));
         self.by_id.insert(id, Lease { ttl_seconds, end_ms, keys: OrdSet::new() });
         self.ends.insert((end_ms, id));
     }
 
-    /// Begins the lease again. Returns how long it lasts; 0 if it has ended.
+    /// Restarts the TTL of a lease. Returns the TTL in seconds, or 0 if the lease has ended.
     pub(crate) fn renew(&mut self, id: LeaseId) -> u64 {
         let end_ms = self.get(id).map(|lease| self.end_ms(lease.ttl_seconds));
         let (Some(lease), Some(end_ms)) = (self.by_id.get_mut(&id), end_ms) else { return 0 };
@@ -161,12 +162,12 @@ impl Leases {
         lease.ttl_seconds
     }
 
-    /// The same for equal leases.
+    /// Returns a hash of the IDs and TTLs of all leases.
     pub(crate) const fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Removes the lease, and returns its keys in their order.
+    /// Removes a lease, and returns its keys in key order.
     pub(crate) fn remove(&mut self, id: LeaseId) -> Option<OrdSet<Bytes>> {
         let lease = self.by_id.remove(&id)?;
         self.digest = self.digest.wrapping_sub(digest(id, lease.ttl_seconds));
@@ -174,12 +175,12 @@ impl Leases {
         Some(lease.keys)
     }
 
-    /// The lease that has ended first, if one has and is still here.
+    /// Returns the expired lease with the earliest expiry time, if any.
     pub(crate) fn ended(&self) -> Option<LeaseId> {
         self.ends.get_min().filter(|(end_ms, _)| *end_ms <= self.clock_ms).map(|(_, id)| *id)
     }
 
-    /// The key has another lease than before.
+    /// Detaches `key` from the lease `from`, and attaches it to the lease `to`.
     pub(crate) fn move_key(&mut self, key: &Bytes, from: Option<LeaseId>, to: Option<LeaseId>) {
         if from == to {
             return;

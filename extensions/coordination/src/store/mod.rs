@@ -1,4 +1,4 @@
-//! [`Store`]: the replicated state.
+//! [`Store`]: the replicated state machine.
 
 mod draft;
 pub(crate) mod export;
@@ -24,14 +24,14 @@ pub use crate::store::snapshot::StoreSnapshot;
 use crate::transaction::{Transaction, TransactionAnswer};
 use crate::watch::Watches;
 
-/// How many changes from before the last compaction a command forgets that makes none.
+/// Number of compacted events that each command reclaims, in addition to twice the number of events that it creates.
 const RECLAIMED_MIN: usize = 32;
-/// How many leases end with one command. The next ones end those that are left.
+/// Maximum number of leases that expire per command. Later commands expire the remaining leases.
 const ENDED_MAX: usize = 100;
 
-/// The replicated state: keys with their history, and leases. A [`StateMachine`] of quorate.
+/// The replicated [`StateMachine`]: keys with their history, and leases.
 ///
-/// Read it by cloning its [`contents`](Self::contents), which is cheap, and searching the clone:
+/// To read, clone the [`contents`](Self::contents), which is cheap, and search the clone:
 ///
 /// ```no_run
 /// # use quorate_coordination::{RangeQuery, Store};
@@ -57,7 +57,7 @@ impl StateMachine for Store {
         let before = self.contents.revision();
         let answer = self.carry_out(at, command);
         let made: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
-        // More than came, so that the history before the last compaction comes to its end.
+        // Reclaim faster than the history grows, so that the compacted part is eventually freed.
         self.contents.reclaim(RECLAIMED_MIN + 2 * made);
         self.watches.follow(&self.contents);
         answer
@@ -84,20 +84,20 @@ impl StateMachine for Store {
 }
 
 impl Store {
-    /// The keys, now and at each revision since the last compaction.
+    /// Returns the keys at every revision since the last compaction.
     pub const fn contents(&self) -> &Contents {
         &self.contents
     }
 
-    /// Follows the changes of this store.
+    /// Returns a handle for watching the changes of this store.
     pub fn watches(&self) -> Watches {
         self.watches.clone()
     }
 
-    /// What a transaction would answer now. It changes nothing, so one that only reads needs no place in the log.
+    /// Returns the response that `transaction` would get now, without changing the store. A read-only transaction thus needs no log entry.
     ///
     /// # Errors
-    /// As if it were proposed.
+    /// The [`Refusal`] that the transaction would get if it were proposed.
     pub fn preview(&self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
         let (mut contents, mut leases) = (self.contents.clone(), self.leases.clone());
         let plan = Plan::new(transaction, &contents, &leases)?;
@@ -117,7 +117,7 @@ impl Store {
                 let draft = Draft::new(&mut self.contents, &mut self.leases);
                 Ok(Done::Transaction(draft.transact(&transaction, plan)))
             }
-            // The client cannot have known the revisions of leases that end just now.
+            // The client cannot know the revisions that `expire_leases` has just created.
             Command::Compact(revision) if revision > asked => {
                 Err(Refusal::Future { asked: revision, newest: asked })
             }
@@ -139,7 +139,7 @@ impl Store {
 
 /// Leases.
 impl Store {
-    /// How long a lease lasts after a renewal, how long it still lasts, and its keys. `None` if it has ended.
+    /// Returns the TTL, remaining TTL and keys of a lease, or `None` if the lease has ended.
     pub fn lease(&self, lease: LeaseId) -> Option<LeaseStatus> {
         let found = self.leases.get(lease)?;
         Some(LeaseStatus {
@@ -149,17 +149,17 @@ impl Store {
         })
     }
 
-    /// How much time has passed for leases, while there are any.
+    /// Returns a reading of the clock by which leases expire, or `None` if there are no leases.
     pub fn lease_clock(&self) -> Option<LeaseClock> {
         self.leases.clock()
     }
 
-    /// Whether leases count measured time only.
+    /// Returns true if the lease clock uses monotonic time instead of log time.
     pub(crate) fn measures_time(&self) -> bool {
         self.leases.is_measured()
     }
 
-    /// All leases that have not ended.
+    /// Returns the IDs of all leases that have not ended.
     pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
         self.leases.iter().map(|(id, _)| id)
     }
@@ -179,8 +179,8 @@ impl Store {
         Ok(Done::Granted { revision: self.contents.revision(), lease, ttl_seconds })
     }
 
-    /// A number that no lease has. It depends on the revision too: after a restore the log may begin anew, and a lease of before must not
-    /// become another one.
+    /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may restart after a restore, and the ID of an
+    /// earlier lease must not be reused.
     fn free_id(&self, at: ApplyContext) -> LeaseId {
         let place = [at.index.0, at.offset.into(), self.contents.revision().0, self.leases.clock_ms];
         let mix = |mixed: u64, part: &u64| (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -199,7 +199,7 @@ impl Store {
         Ok(Done::Revision(self.contents.revision()))
     }
 
-    /// Ends the leases whose time is over, each with a revision of its own.
+    /// Removes expired leases and their keys, each lease in its own revision.
     fn end_leases(&mut self) {
         for _ in 0..ENDED_MAX {
             let Some(lease) = self.leases.ended() else { return };
@@ -214,14 +214,14 @@ impl Store {
     }
 }
 
-/// A lease that has not ended.
+/// The state of a lease that has not ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct LeaseStatus {
-    /// How long it lasts after a renewal.
+    /// The TTL, in seconds, counted from the last renewal.
     pub ttl_seconds: u64,
-    /// How long it still lasts.
+    /// The remaining TTL, in seconds.
     pub left_seconds: u64,
-    /// The keys that end with it.
+    /// The keys that are attached to the lease.
     pub keys: Vec<bytes::Bytes>,
 }

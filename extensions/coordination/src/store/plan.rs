@@ -1,4 +1,4 @@
-//! [`Plan`]: what a transaction will do, decided before it changes anything.
+//! [`Plan`]: validates a transaction and chooses its branches before anything is written.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow::{Break, Continue};
@@ -14,23 +14,23 @@ use crate::store::leases::Leases;
 use crate::transaction::steps::{Branches, Step, steps};
 use crate::transaction::{Put, PutLease, Transaction};
 
-/// The most keys that a transaction reads, and the most bytes that it returns: every replica does that work.
+/// Limits on the keys that a transaction scans and the bytes that it returns. Every replica does that work.
 const KEYS_MAX: u64 = 1_000_000;
 const BYTES_MAX: u64 = 32 << 20;
 
-/// The outcomes of all conditions, and the state from before if the transaction needs it.
+/// The outcomes of a transaction's conditions, and a copy of the contents for its historical reads.
 pub(crate) struct Plan {
-    /// Whether the conditions of each transaction hold, in the order in which they are carried out.
+    /// Whether the conditions hold, for the transaction and each nested transaction, in execution order.
     outcomes: std::vec::IntoIter<bool>,
-    /// For reads of an earlier revision, which do not see the transaction's own changes.
+    /// The contents before the transaction. Set only for historical reads, which must not see the transaction's own writes.
     before: Option<Contents>,
 }
 
 impl Plan {
-    /// Checks the conditions, inner ones included, and that each operation will succeed.
+    /// Evaluates all conditions, including nested conditions, and checks that each operation will succeed.
     ///
     /// # Errors
-    /// If one of them will not. Then nothing of the transaction happens.
+    /// The [`Refusal`] of the first operation that would fail. The whole transaction is then rejected.
     pub(crate) fn new(
         transaction: &Transaction,
         contents: &Contents,
@@ -70,7 +70,7 @@ struct Planning<'a> {
     reads_earlier: bool,
     keys_left: u64,
     bytes_left: u64,
-    /// What the transaction puts, with its bytes.
+    /// The keys that the transaction puts, with the size of each put in bytes.
     puts: BTreeMap<&'a [u8], u64>,
 }
 
@@ -120,7 +120,7 @@ impl<'a> Planning<'a> {
         Ok(if keys == 0 { condition.holds_for(None) } else { held.is_continue() })
     }
 
-    /// Counts what an operation will read, and the first `returned` keys as part of the answer.
+    /// Charges a scan of `range` to the key budget, and the first `returned` pairs to the byte budget.
     fn read(&mut self, range: &KeyRange, revision: Option<Revision>, returned: u64) -> Result<(), Refusal> {
         let (mut keys, mut shown, mut bytes) = (0, 0, self.puts_within(range));
         let revision = revision.unwrap_or_else(|| self.contents.revision());
@@ -137,7 +137,7 @@ impl<'a> Planning<'a> {
         Ok(())
     }
 
-    /// The bytes that the transaction itself has put there.
+    /// Returns the number of bytes that the transaction itself has put into `range`.
     fn puts_within(&self, range: &KeyRange) -> u64 {
         let puts = if range.is_empty() { None } else { Some(self.puts.range::<[u8], _>(range.bounds())) };
         puts.into_iter().flatten().map(|(_, bytes)| bytes).sum()

@@ -1,4 +1,4 @@
-//! [`StoreSnapshot`]: the store at one moment, and its byte form.
+//! [`StoreSnapshot`]: a point-in-time copy of the store, and its encoding.
 //!
 //! ```text
 //! "QRCOORD1"  revision  compacted  time  clock: u64 each
@@ -6,12 +6,12 @@
 //! keys:       ( 1: u8  create  mod  version: u64  lease: i64  key_len  value_len: u32  key  value )*  0: u8
 //! changes:    ( 1: u8  revision: u64  ( 1 = put, 2 = delete: u8  lease: i64  key_len  value_len: u32  key  value )*  0: u8 )*  0: u8
 //! ```
-//! Integers are little-endian, and a lease of 0 is none. The time is `u64::MAX` once members measure the time of leases. The keys are those
-//! just before the oldest revision that can be read. The changes since then give the state and its history, so that nothing is stored twice.
-//! The node puts a checksum around it.
+//! Integers are little-endian, and lease 0 means no lease. `time` is `u64::MAX` once the lease clock uses monotonic time. `keys` holds the
+//! keys as of the revision before the compaction revision. Replaying `changes` on them rebuilds the state and its history, so nothing is
+//! stored twice. The node adds a checksum.
 //!
-//! The oldest revision of an [imported](crate::Import) history may change keys whose predecessors are gone. Then the snapshot begins with
-//! "QRCOORD2": a delete may name a key that is not there, and a put may be `3: u8  create  version: u64`, followed by the same as others.
+//! The oldest revision of an [imported](crate::Import) history may change keys whose previous values are gone. Such a snapshot starts with
+//! "QRCOORD2". A delete may then name a missing key, and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
@@ -29,15 +29,15 @@ use crate::store::import::follows;
 
 const MAGIC: &[u8; 8] = b"QRCOORD1";
 const MAGIC_IMPORTED: &[u8; 8] = b"QRCOORD2";
-/// Between the items of a list.
+/// Tag that precedes each item of a list. In a list of events, the tag of a put.
 const MORE: u8 = 1;
 const DELETE: u8 = 2;
 const STATED: u8 = 3;
 const END: u8 = 0;
-/// Reserved for a key or value before it is read, at most.
+/// Maximum allocation for a key or value before its bytes are read.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
 
-/// The store at one moment; shares its content with the living one.
+/// A point-in-time copy of a [`Store`], which shares memory with the live store.
 #[derive(Clone, Debug)]
 pub struct StoreSnapshot(pub(crate) Store);
 
@@ -104,7 +104,7 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     out.write_all(&pair.value)
 }
 
-/// Reads back what [`write_to`](Snapshot::write_to) wrote.
+/// Decodes a snapshot that [`write_to`](Snapshot::write_to) wrote.
 pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
     if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {
@@ -186,7 +186,7 @@ fn read_array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
     Ok(array)
 }
 
-/// Reserves little that is not there, whatever the length says.
+/// Reads `length` bytes. The initial allocation is capped, because `length` is untrusted.
 fn read_bytes(from: &mut impl Read, length: u32) -> io::Result<Bytes> {
     let mut bytes = Vec::with_capacity((length as usize).min(RESERVED_BYTES_MAX));
     from.take(length.into()).read_to_end(&mut bytes)?;

@@ -1,4 +1,4 @@
-//! The store's seeded bugs: each law alone catches those of its kind.
+//! Mutation tests: each property, checked alone, must detect its seeded bugs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use super::service::Service;
 use super::{LOG_TIME_JUMPS, SEEDS_MAX, options, run_of};
 use crate::mutation;
 
-/// A law, a bug that breaks it, and what goes wrong.
+/// Rows of a property, the name of a seeded bug that violates it, and a description of the bug.
 #[rustfmt::skip] // a table
 const BUGS: &[(Law, &str, &str)] = &[
     (laws::ANSWERS, "store/conditions-ignored", "a transaction succeeds whatever its conditions say"),
@@ -39,11 +39,11 @@ const BUGS: &[(Law, &str, &str)] = &[
     (laws::ENDS, "lease/wait-begins-at-each-look", "no member ever finds that time has passed"),
 ];
 
-/// The first seed in which this law, alone, catches the bug.
+/// Returns the first seed for which `property`, checked alone, detects `bug`.
 fn hunt<E: Engine>(law: Law, bug: &'static str, mut seeds: impl Iterator<Item = u64>) -> Option<u64> {
     mutation::ON.set(Some(bug));
     let caught = seeds.find(|seed| {
-        // The simulator's own checkers cost time and know nothing of the store. This one looks at the end only.
+        // The simulator's own checkers are slow and do not cover the store. The "answers" checker runs only at the end.
         let mut run = run_of(*seed).watched_by("answers").serving(Service::new(*seed, Some(law)));
         run.go_with::<E>(|_| options::<E>()).is_err_and(|failed| failed.0.property == law)
     });
@@ -55,7 +55,7 @@ fn hunt<E: Engine>(law: Law, bug: &'static str, mut seeds: impl Iterator<Item = 
 #[ignore = "takes long"]
 fn each_law_alone_catches_its_seeded_bugs() {
     for (law, bug, what) in BUGS {
-        // Every fourth seed has the same kind of plan.
+        // Seeds that are equal modulo 4 have the same fault profile.
         let like = |first: u64| (first..).step_by(4).take(SEEDS_MAX as usize);
         let caught = match *bug {
             "lease/log-time-counts" => hunt::<Paxos>(law, bug, like(LOG_TIME_JUMPS)),

@@ -1,6 +1,6 @@
-//! [`Holders`]: clients that renew a lease for a while and then revoke it or die, and the laws of leases.
+//! [`Holders`]: simulated clients that renew a lease for a while and then revoke it or die. Checks the lease properties.
 //!
-//! A holder counts by the simulation's clock. No node's clock is slower, so a holder on a node would lose its lease earlier.
+//! Holders use the simulation's clock. No node's clock is slower, so a holder on a real node would consider its lease lost earlier.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,18 +17,18 @@ const HOLDERS_MAX: usize = 3;
 #[derive(Debug)]
 struct Holder {
     ttl: Duration,
-    /// Until when it relies on its lease.
+    /// Time until which the holder relies on its lease.
     until: Time,
     renews_at: Time,
     ends_at: Time,
-    /// Answers on their way: when each arrives, when its renewal was asked for, and whether the lease lived.
+    /// Renewal responses in flight: the arrival time, the time at which the renewal was sent, and whether the lease was alive.
     answers: Vec<(Time, Time, bool)>,
 }
 
 #[derive(Default, Debug)]
 pub(super) struct Holders {
     holders: BTreeMap<LeaseId, Holder>,
-    /// Until when each lease has to last: for its TTL since a client asked for a grant or renewal that the store has applied.
+    /// Earliest allowed expiry of each lease: the TTL after the send time of the last applied grant or renewal.
     promised: BTreeMap<LeaseId, Time>,
 }
 
@@ -37,7 +37,7 @@ impl Holders {
         self.holders.keys().copied().collect()
     }
 
-    /// What the holders ask now.
+    /// Advances all holders to `now`, and returns the commands that they send.
     pub(super) fn turn(&mut self, now: Time, chance: &mut Random, findings: &mut Findings) -> Vec<Command> {
         let mut commands = Vec::new();
         if self.holders.len() < HOLDERS_MAX && chance.one_in(25) {
@@ -66,7 +66,7 @@ impl Holders {
         commands
     }
 
-    /// A node answers a command that a client has asked for at `asked`.
+    /// Handles the response to a command that was sent at `sent_at`.
     pub(super) fn answered(
         &mut self,
         (asked, now): (Time, Time),
@@ -89,7 +89,7 @@ impl Holders {
         }
     }
 
-    /// The first node has applied a command, whether or not its client will learn of that.
+    /// Records the first application of a command on any node, whether or not the client receives the response.
     pub(super) fn applied(&mut self, asked: Time, call: (&Command, &Answer), findings: &mut Findings) {
         let mut promise = |lease: LeaseId, ttl_seconds| {
             let promised = self.promised.entry(lease).or_default();
@@ -111,7 +111,7 @@ impl Holders {
         }
     }
 
-    /// The first node has ended a lease that nobody revoked.
+    /// Checks a lease that has just expired on the first node: the expiry is not early, and no holder still relies on the lease.
     pub(super) fn expired(&mut self, lease: LeaseId, now: Time, findings: &mut Findings) {
         findings.count("leases expired");
         let early = self.promised.remove(&lease).unwrap_or_default().since(now);

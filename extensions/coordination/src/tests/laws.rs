@@ -1,10 +1,10 @@
-//! [`Law`]: what a simulated store must keep to, and [`Findings`], what a run has shown.
+//! The properties that the simulation checks, and [`Findings`], the results of a run.
 
 use std::collections::BTreeMap;
 
 use testkit::simulator::Violation;
 
-/// A property, in the words of its violation.
+/// A checked property, identified by the text that a violation reports.
 pub(super) type Law = &'static str;
 
 pub(super) const ANSWERS: Law = "each command is answered as the model answers it";
@@ -34,10 +34,10 @@ pub(super) const ALL: [Law; 17] = [
     NOT_EARLY, LOST_FIRST, ENDS,
 ];
 
-/// The first law that was broken, and what happened how often.
+/// The first violation of a run, and the coverage counters.
 #[derive(Default, Debug)]
 pub(super) struct Findings {
-    /// If set, other laws are not checked.
+    /// If set, the only property that is checked.
     pub(super) only: Option<Law>,
     pub(super) violation: Option<Violation>,
     pub(super) counts: BTreeMap<&'static str, u64>,

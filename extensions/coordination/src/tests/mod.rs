@@ -1,7 +1,7 @@
-//! The store in the simulator: real replicas on each engine under all faults, with watchers, holders of leases and other clients.
+//! Simulation of the store: real replicas on each engine under all faults, with watchers, lease holders and other clients.
 //!
-//! These are unit tests, because here the queues of watches are short enough to overflow, and the seeded bugs can be switched on.
-//! `QUORATE_SEEDS=100..2000` runs a longer campaign, `QUORATE_SEEDS=7..8` one seed again.
+//! These are unit tests, because only under `cfg(test)` are watch queues short enough to overflow and seeded bugs available.
+//! `QUORATE_SEEDS=100..2000` runs a longer campaign, and `QUORATE_SEEDS=7..8` repeats a single seed.
 
 mod bugs;
 #[path = "../../../../tests/simulation/files.rs"]
@@ -25,16 +25,16 @@ use testkit::simulator::{Faults, Plan, Report, Run};
 
 use self::service::Service;
 
-/// Events before faults stop.
+/// Number of simulator events before faults stop.
 const STEPS: u64 = 5_000;
-/// So many seeds run at least, and so many at most while some kind of event has not occurred.
+/// Minimum number of seeds per engine. Up to `SEEDS_MAX` seeds run while a required event has not occurred.
 const SEEDS_MIN: u64 = 8;
 const SEEDS_MAX: u64 = 100;
 
-/// On leaderless Paxos, members start while their wall clocks disagree: log time jumps more than once within the life of a lease.
+/// A seed for leaderless Paxos in which members start with skewed wall clocks, so that log time jumps repeatedly during a lease.
 const LOG_TIME_JUMPS: u64 = 103;
 
-/// What has to occur on each engine, or a law was not put to the test.
+/// Coverage events that must occur on each engine. A missing event means that a property was not exercised.
 #[rustfmt::skip] // by subject
 const EVENTS: &[&str] = &[
     "crashes", "crashes in a step", "blackouts", "partitions", "pauses", "connections broken", "wall clocks jumped", "outcomes unknown",
@@ -48,7 +48,7 @@ const EVENTS: &[&str] = &[
     "leases renewed", "renewals too late", "leases revoked", "leases expired", "leases restored",
     "leases lost by living holders", "ticks",
 ];
-/// And where one leads and members change.
+/// Additional coverage events for engines with a leader and membership changes.
 const EVENTS_WITH_LEADERS: &[&str] = &[
     "leaders deposed",
     "leadership handed over",
@@ -58,14 +58,14 @@ const EVENTS_WITH_LEADERS: &[&str] = &[
     "ticks of followers",
 ];
 
-/// The faults of a seed. Three seeds of four have more of some, which are rare in runs this short.
+/// Returns the fault plan of `seed`. 3 of 4 seeds raise the rate of faults that are otherwise rare in short runs.
 fn plan(seed: u64) -> Plan {
     let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
     let drawn = Faults { session_clients: 0, ..plan.faults() };
     let faults = match seed % 4 {
         0 => drawn,
         1 => Faults { disk_damage_every_ms: 4_000, disk_wipe_every_ms: 4_000, change_every_ms: 0, ..drawn },
-        // Members fall behind while they run, so that snapshots arrive under their watches.
+        // Running members fall behind, so that snapshots are installed under open watches.
         2 => Faults {
             partition_every_ms: 4_000,
             snapshot_every_entries: 5,
@@ -74,7 +74,7 @@ fn plan(seed: u64) -> Plan {
             change_every_ms: 0,
             ..drawn
         },
-        // Log time is at its worst while clocks disagree and members start.
+        // Log time is least accurate while members restart with skewed clocks.
         _ => Faults {
             wall_skew_max_ms: 5_000,
             wall_jump_every_ms: 1_000,
@@ -87,7 +87,7 @@ fn plan(seed: u64) -> Plan {
     Plan { faults: Some(faults), nodes: (seed % 4 == 2).then_some(3), ..plan }
 }
 
-/// Odd seeds run on the real log of files, whose disks can fail.
+/// Returns the run of `seed`. Odd seeds use the real file log, on disks that can fail.
 fn run_of(seed: u64) -> Run {
     let run = Run::of(plan(seed));
     if seed % 2 == 1 { run.on(|_, seed| files::Files::new(seed)) } else { run }
@@ -95,7 +95,7 @@ fn run_of(seed: u64) -> Run {
 
 fn options<E: Engine>() -> E::Options {
     let mut options = E::Options::default();
-    // A change of membership takes effect a window later.
+    // A Multi-Paxos membership change takes effect only after a full window of entries.
     if let Some(options) = (&mut options as &mut dyn Any).downcast_mut::<MultiPaxosConfig>() {
         options.window_entries_max = 32;
     }

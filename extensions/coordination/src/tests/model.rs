@@ -1,4 +1,4 @@
-//! [`Model`]: a naive store that keeps a whole copy of the keys for each revision. It has no clock: its user says when a lease ends.
+//! [`Model`]: a naive reference store with a full copy of the keys for each revision. The model has no clock: the caller ends leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
 
 #[derive(Debug)]
 pub(crate) struct Model {
-    /// All keys at each revision, from that of the new store on.
+    /// All keys at each revision, starting at `Revision::FIRST`.
     states: Vec<Keys>,
-    /// All changes ever, in order.
+    /// All events, in order. Never compacted.
     events: Vec<Event>,
     pub(crate) compacted: Revision,
-    /// With their TTLs.
+    /// The TTL of each lease, in seconds.
     pub(crate) leases: BTreeMap<LeaseId, u64>,
 }
 
@@ -36,7 +36,7 @@ impl Default for Model {
     }
 }
 
-/// The next revision, while a request makes it.
+/// The revision that a request is building.
 struct Draft {
     revision: Revision,
     keys: Keys,
@@ -66,7 +66,7 @@ fn range(keys: &Keys, query: &RangeQuery, revision: Revision) -> RangeAnswer {
     RangeAnswer { revision, pairs, has_more, count }
 }
 
-/// Reading.
+/// Reads.
 impl Model {
     pub(crate) fn revision(&self) -> Revision {
         Revision(self.states.len() as u64)
@@ -76,7 +76,7 @@ impl Model {
         &self.states[revision.prev().0 as usize]
     }
 
-    /// What a store answers that has reached `newest`, and was compacted up to `compacted`.
+    /// Returns the expected response of a store whose readable revisions are `revisions`.
     pub(crate) fn read(
         &self,
         query: &RangeQuery,
@@ -89,7 +89,7 @@ impl Model {
         }
     }
 
-    /// The changes of these keys in these revisions, both included.
+    /// Returns the events in `range` with revisions in `first..=last`.
     pub(crate) fn changes(&self, range: &KeyRange, first: Revision, last: Revision) -> Vec<Event> {
         let since = &self.events[self.events.partition_point(|event| event.now.mod_revision < first)..];
         let within = since.iter().take_while(|event| event.now.mod_revision <= last);
@@ -106,7 +106,7 @@ impl Model {
     }
 }
 
-/// Changing.
+/// Writes.
 impl Model {
     pub(crate) fn transact(&mut self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
         transaction.check()?;
@@ -116,7 +116,7 @@ impl Model {
         Ok(TransactionAnswer { revision: self.revision(), succeeded, answers })
     }
 
-    /// `newest` is the last revision that the client can know of.
+    /// Compacts at `asked`. `newest` is the latest revision that the client can know.
     pub(crate) fn compact(&mut self, asked: Revision, newest: Revision) -> Result<Revision, Refusal> {
         if asked > newest {
             return Err(Refusal::Future { asked, newest });
@@ -189,7 +189,7 @@ impl Model {
         Ok(succeeded)
     }
 
-    /// Returns what was there before.
+    /// Executes `put`, and returns the previous key-value pair.
     fn put(&self, put: &Put, draft: &mut Draft) -> Result<Option<KeyValue>, Refusal> {
         let kept = || self.keys_at(self.revision()).get(&put.key).ok_or(Refusal::NoKey);
         let value = match &put.value {

@@ -1,6 +1,6 @@
-//! [`Order`]: the one order of commands, replayed through the model, and each replica beside it.
+//! [`Order`]: replays the total order of commands through the model, and compares each replica with the result.
 //!
-//! The first node that applies a command gives it its place. So a command whose client never learns the outcome has one too, and the
+//! The first node that applies a command fixes its position. Commands with an unknown outcome therefore have a position too, and the
 //! checker needs no search.
 
 use consensus_api::NodeId;
@@ -10,16 +10,16 @@ use super::model::Model;
 use crate::store::leases::TTL_SECONDS_MIN;
 use crate::{Answer, Command, Done, KeyRange, LeaseId, RangeQuery, Refusal, Revision, Store};
 
-/// The store of a node, since the node's last start.
+/// The store of a node in its current incarnation.
 #[derive(Debug)]
 pub(super) struct Replica {
     pub(super) node: NodeId,
     pub(super) store: Store,
-    /// How many commands its state holds.
+    /// Number of commands that `store` reflects.
     pub(super) applied: usize,
 }
 
-/// What the model answered to a command, and where it stood then.
+/// The model's response to a command, and the model's state afterwards.
 #[derive(Debug)]
 struct Step {
     answer: Answer,
@@ -35,18 +35,18 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// Whether the replica is the first to have applied its last command.
+    /// Returns true if `replica` is the first replica to apply its last command.
     pub(super) fn is_new(&self, replica: &Replica) -> bool {
         replica.applied > self.steps.len()
     }
 
-    /// The oldest and the newest revision that the replica has to hold.
+    /// Returns the revisions that must be readable on `replica`.
     pub(super) fn revisions(&self, replica: &Replica) -> (Revision, Revision) {
         let step = self.steps[..replica.applied].last();
         step.map_or((Revision::ZERO, Revision::FIRST), |step| (step.compacted, step.revision))
     }
 
-    /// The model follows the first store that has applied a command. Returns the leases whose time the store took to be over.
+    /// Applies to the model a command that `store` was the first to apply. Returns the leases that `store` expired during the command.
     pub(super) fn extend(&mut self, command: &Command, answer: &Answer, store: &Store) -> Vec<LeaseId> {
         let newest = self.model.revision();
         let expired = self.expired(command, answer, store);
@@ -73,7 +73,7 @@ impl Order {
         expired
     }
 
-    /// When leases expire, and which one first, is the store's choice: the laws of leases judge it.
+    /// Returns the leases that `store` expired, in its order. The model accepts that choice, and the lease properties check the timing.
     fn expired(&self, command: &Command, answer: &Answer, store: &Store) -> Vec<LeaseId> {
         let has_expired = |lease: &LeaseId| match command {
             Command::Revoke(revoked) if revoked == lease => answer.is_err(),
@@ -90,13 +90,13 @@ impl Order {
         expired
     }
 
-    /// A replica has applied a command.
+    /// Compares the response to the last command of `replica` with the model.
     pub(super) fn check_answer(&self, replica: &Replica, answer: &Answer, findings: &mut Findings) {
         let (node, wanted) = (replica.node, &self.steps[replica.applied - 1].answer);
         findings.require(ANSWERS, answer == wanted, || format!("node {node}: {answer:?}, not {wanted:?}"));
     }
 
-    /// A replica has applied a command, or restored a snapshot.
+    /// Compares the keys and leases of `replica` with the model, after a command or a snapshot restore.
     pub(super) fn check_state(&self, replica: &Replica, findings: &mut Findings) {
         let Some(step) = self.steps[..replica.applied].last() else { return };
         let Replica { node, store, .. } = replica;
@@ -113,7 +113,7 @@ impl Order {
         findings.require(STATES, held == wanted, || format!("node {node}: {held:?}, not {wanted:?}"));
     }
 
-    /// A replica is read.
+    /// Executes `query` on `replica`, and compares the result with the model.
     pub(super) fn check_read(&self, replica: &Replica, query: &RangeQuery, findings: &mut Findings) {
         let (node, read) = (replica.node, replica.store.contents().range(query));
         let wanted = self.model.read(query, self.revisions(replica));

@@ -1,11 +1,11 @@
-//! What clients ask at random: few keys, so that requests meet, and revisions around the newest one that a client knows of.
+//! Random client requests. Few keys are used, so that requests conflict. Revisions are near the latest revision that a client knows.
 
 use testkit::Random;
 
 use crate::{Command, Condition, Delete, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction};
 
 const KEYS: [&str; 7] = ["a", "a/1", "a/2", "b", "b/1", "c", "d"];
-/// Leases with numbers up to this belong to nobody: any client grants, renews and revokes them.
+/// Highest ID of the shared leases, which have no holder. Any client grants, renews and revokes them.
 const SHARED_LEASES: u64 = 3;
 
 fn key(chance: &mut Random) -> &'static str {
@@ -22,7 +22,7 @@ pub(super) fn range(chance: &mut Random) -> KeyRange {
     }
 }
 
-/// Mostly a little before `known`, sometimes after it.
+/// Returns a random revision, usually slightly below `known` and sometimes above.
 pub(super) fn revision(chance: &mut Random, known: Revision) -> Revision {
     Revision((known.0 + 3).saturating_sub(chance.below(16)).max(1))
 }
@@ -38,7 +38,7 @@ fn shared_lease(chance: &mut Random) -> LeaseId {
     LeaseId(chance.between(1, SHARED_LEASES).cast_signed())
 }
 
-/// `held` are the leases that have a holder.
+/// Returns a random put. `held` lists the leases that have a holder.
 fn put(chance: &mut Random, held: &[LeaseId]) -> Put {
     let put = Put::new(key(chance), chance.below(1000).to_string());
     match (chance.below(12), chance.pick(held)) {

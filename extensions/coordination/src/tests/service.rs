@@ -1,4 +1,4 @@
-//! [`Service`]: the store on each simulated node, with its timekeeping and its clients.
+//! [`Service`]: the simulator workload, with a store and a `Ticker` on each node, and the clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,30 +19,30 @@ use crate::{Answer, Command, Done, OperationAnswer, RangeQuery, Revision, Store,
 
 const WATCHERS: usize = 5;
 
-/// A request of a client.
+/// A client request.
 #[derive(Debug)]
 struct Call {
     node: NodeId,
     asked: Time,
-    /// The newest revision that any client knew of then.
+    /// The latest revision that any client knew when the request was sent.
     known: Revision,
     kind: Kind,
 }
 
 #[derive(Debug)]
 enum Kind {
-    /// With its answer, once the node that was asked has applied it.
+    /// A command, with its response once the contacted node has applied it.
     Command(Command, Option<Answer>),
     Read(RangeQuery, ReadLevel),
 }
 
-/// What [`keep_time`](crate::keep_time) holds on a node.
+/// The per-node state of [`keep_time`](crate::keep_time).
 #[derive(Default, Debug)]
 struct Timekeeping {
     ticker: Ticker,
-    /// By the node's clock.
+    /// Time of the next poll, on the node's clock.
     sleeps_until: Time,
-    /// The request that it waits for.
+    /// The ID of the `Command::Elapsed` request in flight.
     tick: Option<u64>,
 }
 
@@ -52,13 +52,13 @@ pub(super) struct Service {
     replicas: BTreeMap<NodeId, Replica>,
     timekeeping: BTreeMap<NodeId, Timekeeping>,
     calls: BTreeMap<u64, Call>,
-    /// The newest revision that an answer or a watch has shown to any client.
+    /// The latest revision that any client has seen in a response or a watch.
     known: Revision,
-    /// A client has learnt that the store measures time.
+    /// True once a client has received a response to `Command::MEASURE`.
     is_measured: bool,
-    /// One in so many commands is a compaction. If they are rare, watches outlast a snapshot.
+    /// Inverse probability that a command is a compaction. Rare compactions let watches survive a snapshot.
     compact_one_in: u64,
-    /// Until then only holders ask, so that the log is idle at times.
+    /// End of an idle period, in which only lease holders send requests.
     quiet_until: Time,
     order: Order,
     holders: Holders,
@@ -67,7 +67,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// It checks all laws, or `only` one.
+    /// Creates a workload that checks all properties, or the property `only`.
     pub(super) fn new(seed: u64, only: Option<Law>) -> Self {
         Self {
             chance: Random::new(seed).stream("coordination", 0),
@@ -98,7 +98,7 @@ impl Service {
         request
     }
 
-    /// Clients ask any node, also one that is cut off or was removed.
+    /// Sends random requests to random nodes, including partitioned and removed nodes.
     fn call(&mut self, turn: &mut Turn<'_>) {
         let chance = &mut self.chance;
         let commands = self.holders.turn(turn.now, chance, &mut self.findings);
@@ -118,7 +118,7 @@ impl Service {
         }
         for kind in kinds {
             if let Some(node) = self.chance.pick(&turn.nodes).map(|node| node.id) {
-                // As `Coordination::lease` does.
+                // Like `Coordination::lease`, send `MEASURE` before the first grant.
                 let is_first_grant =
                     matches!(kind, Kind::Command(Command::Grant { .. }, _)) && !self.is_measured;
                 self.ask(
@@ -148,7 +148,7 @@ impl Service {
         }
     }
 
-    /// A request has ended. If it is a tick, its node goes on to keep time.
+    /// Handles the completion of `request`. If the request was a tick, its node resumes polling the `Ticker`.
     fn end(&mut self, request: u64) {
         if let Some(keeping) = self.timekeeping.get_mut(&self.calls[&request].node) {
             keeping.tick.take_if(|tick| *tick == request);
@@ -183,7 +183,7 @@ impl Workload for Service {
         if !turn.is_closing {
             self.call(turn);
         }
-        // A node that was removed has its leases for ever, and its ticks would keep the run from ending.
+        // A removed node keeps its leases forever, and its ticks would prevent the run from ending.
         if !turn.is_closing || !self.order.model.leases.is_empty() {
             self.keep_time(turn);
         }
@@ -283,14 +283,14 @@ const fn revision_of(done: &Done) -> Revision {
     }
 }
 
-/// Whether a transaction says that it has changed keys.
+/// Returns true if `done` reports a transaction that changed keys.
 fn has_changed(done: &Done) -> bool {
     let changes =
         |answer: &_| matches!(answer, OperationAnswer::Put(_) | OperationAnswer::Delete { count: 1.., .. });
     matches!(done, Done::Transaction(answer) if answer.answers.iter().any(changes))
 }
 
-/// The name under which a command counts.
+/// Returns the name of the coverage counter for a command and its response.
 fn outcome(command: &Command, answer: &Answer) -> &'static str {
     match (command, answer) {
         (_, Err(_)) => "commands refused by the store",

@@ -1,4 +1,4 @@
-//! [`Watcher`]: a client that follows some keys, slowly at times and from member to member, and the laws of watches.
+//! [`Watcher`]: a simulated client that watches a key range, stalls at times and moves between members. Checks the watch properties.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::requests;
 use crate::watch::hub::WAITING_MAX;
 use crate::{Changes, Event, KeyRange, Refusal, Revision, Watch};
 
-/// Whether a watcher's task is to run.
+/// A waker that records whether the watcher's task was woken.
 #[derive(Debug)]
 struct Task(AtomicBool);
 
@@ -31,28 +31,28 @@ impl Wake for Task {
 #[derive(Debug)]
 pub(super) struct Watcher {
     range: KeyRange,
-    /// It has seen everything before this revision.
+    /// The first revision that the watcher has not seen.
     next: Revision,
-    /// The node that it watches on, or last did.
+    /// The node of the current or last watch.
     pub(super) node: NodeId,
     open: Option<Open>,
     sleeps_until: Time,
 }
 
-/// A watch on one node.
+/// An open watch on a node.
 #[derive(Debug)]
 struct Open {
     watch: Watch,
     first: Revision,
     task: Arc<Task>,
-    /// The last poll found nothing to do, and no snapshot came since: changes wait in the queue.
+    /// True if the last poll was pending and no snapshot was restored since, so that new changes go through the queue.
     is_synced: bool,
-    /// Its node has restored a snapshot, and it has shown nothing since.
+    /// True if the node has restored a snapshot and the watch has delivered nothing since.
     is_restored: bool,
 }
 
 impl Watcher {
-    /// Watches some keys: from now on, from the past, or from the future.
+    /// Starts a watch on a random range, from the current, a past or a future revision.
     pub(super) fn new(
         replica: &Replica,
         order: &Order,
@@ -83,12 +83,12 @@ impl Watcher {
         self.open.is_some()
     }
 
-    /// Its node has started anew.
+    /// Drops the watch, because its node has restarted.
     pub(super) fn close(&mut self) {
         self.open = None;
     }
 
-    /// Goes on after the last change or progress that it has seen, as etcd's clients do.
+    /// Reopens the watch on `replica` after the last change or progress seen, as etcd's clients do.
     pub(super) fn resume(&mut self, replica: &Replica, findings: &mut Findings) {
         findings.count_if(replica.node != self.node, "watches resumed on another member");
         let lags = replica.store.contents().revision().next() < self.next;
@@ -96,19 +96,19 @@ impl Watcher {
         self.open(replica, Some(self.next));
     }
 
-    /// Its node has restored a snapshot.
+    /// Records that the watch's node has restored a snapshot.
     pub(super) fn restored(&mut self) {
         if let Some(open) = &mut self.open {
             (open.is_synced, open.is_restored) = (false, true);
         }
     }
 
-    /// Receives nothing for a while.
+    /// Stops polling for up to 3 s.
     pub(super) fn sleep(&mut self, now: Time, chance: &mut Random) {
         self.sleeps_until = now + Duration::from_millis(chance.below(3_000));
     }
 
-    /// Asks for the progress, and polls the watch if its task was woken. Returns whether the watch goes on.
+    /// Checks the watch's progress, and polls the watch if its task was woken. Returns false if the watch was rejected.
     pub(super) fn turn(
         &mut self,
         now: Time,
@@ -169,7 +169,7 @@ impl Watcher {
         }
     }
 
-    /// Each law looks at one aspect, so that its name tells what went wrong. Together they say that the changes are the model's.
+    /// Checks that `changes` equal the model's events. Each property covers a single aspect, so that a violation names the defect.
     fn check_changes(&self, first: Revision, changes: &Changes, model: &Model, findings: &mut Findings) {
         let (shown, wanted) = (&changes.events, model.changes(&self.range, self.next, changes.revision));
         let mut require = |law, holds| {
@@ -198,7 +198,7 @@ impl Watcher {
         findings.count_if(shown.iter().any(ends_lease), "deletes of leased keys shown");
     }
 
-    /// The newest revision that it knows to be committed. One that it has only asked for may not be.
+    /// Returns the latest revision that the watcher knows to be committed. A revision that was only requested may not exist yet.
     pub(super) fn known(&self) -> Revision {
         self.open.as_ref().filter(|open| self.next > open.first).map_or(Revision::ZERO, |_| self.next.prev())
     }

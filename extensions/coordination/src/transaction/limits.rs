@@ -1,4 +1,4 @@
-//! What a transaction must keep to, whatever the state is: its length, and that it changes each key in one way.
+//! Stateless validation of a transaction: size limits, empty keys and conflicting writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -9,24 +9,24 @@ use crate::transaction::Operation;
 use crate::transaction::Transaction;
 use crate::transaction::steps::{Branches, Step, steps};
 
-/// The most conditions of a transaction, and the most operations for each outcome. An inner transaction has what the outer one left.
+/// Maximum number of conditions, and of operations per branch. A nested transaction may use what its parent leaves unused.
 pub(crate) const PARTS_MAX: usize = 128;
 
 impl Transaction {
-    /// Checks what needs no state, so that nonsense never reaches the log.
+    /// Validates the transaction without accessing the store, so that an invalid transaction need not reach the log.
     ///
     /// # Errors
-    /// The [`Refusal`] with which every replica would answer it.
+    /// The [`Refusal`] that every replica would return.
     pub fn check(&self) -> Result<(), Refusal> {
         check_length(Branches::of(self), PARTS_MAX)?;
-        // A single operation changes nothing twice.
+        // A single operation cannot conflict.
         let mut outcomes =
             [&self.success, &self.failure].into_iter().filter(|operations| operations.len() > 1);
         outcomes.try_for_each(|operations| Changes::of(operations).map(drop))
     }
 }
 
-/// The recursion ends because each inner transaction is a part of the outer one, so there is less left for it.
+/// Checks the size limit `left`, and rejects empty keys. The recursion is bounded, because each nesting level reduces `left`.
 fn check_length(transaction: Branches<'_>, left: usize) -> Result<(), Refusal> {
     let Branches { conditions, success, failure } = transaction;
     let count = |operations| steps(operations).take(left + 1).count();
@@ -46,12 +46,12 @@ fn check_length(transaction: Branches<'_>, left: usize) -> Result<(), Refusal> {
     })
 }
 
-/// Whether the range is the empty key alone.
+/// Returns true if `range` consists of only the empty key.
 pub(crate) fn names_no_key(range: &KeyRange) -> bool {
     range.start.is_empty() && range.end == End::Start
 }
 
-/// The keys that operations change.
+/// The keys that a branch puts and deletes.
 #[derive(Default)]
 struct Changes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -59,7 +59,7 @@ struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    /// Collects them, unless a key is put twice, or put and deleted.
+    /// Collects the writes of `operations`. Fails if a key is put twice, or both put and deleted.
     fn of(operations: &'a [Operation]) -> Result<Self, Refusal> {
         let mut changes = Self::default();
         for step in steps(operations) {
@@ -70,7 +70,7 @@ impl<'a> Changes<'a> {
         for step in steps(operations) {
             if let Step::Transaction(inner) = step {
                 let (success, failure) = (Self::of(inner.success)?, Self::of(inner.failure)?);
-                // Only one of them happens, so both may put the same key.
+                // Only 1 branch is executed, so both branches may put the same key.
                 let (puts, _) = united(success.puts, failure.puts);
                 if changes.deletes.contain_any(&puts) {
                     return Err(Refusal::ChangedTwice);
@@ -98,8 +98,8 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Both sets in one, and whether they have no key in common. Only the smaller one is moved, so that each key moves a few times at most, however
-/// deep it is.
+/// Returns the union of 2 sets, and whether they were disjoint. Moves the smaller set into the larger set, so that each key moves only a few
+/// times at any nesting depth.
 fn united<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&'a [u8]>, bool) {
     let (mut larger, smaller) = if one.len() < other.len() { (other, one) } else { (one, other) };
     let all = larger.len() + smaller.len();
@@ -108,7 +108,7 @@ fn united<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&
     (larger, are_apart)
 }
 
-/// Keys that are deleted: single ones, and ranges that do not overlap, by their start.
+/// The deleted keys: single keys, and disjoint ranges by start key. An end of `None` is unbounded.
 #[derive(Default)]
 struct Deletes<'a> {
     keys: BTreeSet<&'a [u8]>,
@@ -126,7 +126,7 @@ impl<'a> Deletes<'a> {
     }
 
     fn add_range(&mut self, mut start: &'a [u8], mut end: Option<&'a [u8]>) {
-        // Those that begin before its end and end after its start become one with it.
+        // Merge all ranges that overlap or touch the new range.
         while let Some((at, until)) = self.last_upto(end)
             && until.is_none_or(|until| until >= start)
         {
@@ -137,7 +137,7 @@ impl<'a> Deletes<'a> {
         self.ranges.insert(start, end);
     }
 
-    /// The last range that begins there or before; the last of all without a limit.
+    /// Returns the last range that starts at or before `limit`. `None` is unbounded.
     fn last_upto(&self, limit: Option<&[u8]>) -> Option<(&'a [u8], Option<&'a [u8]>)> {
         let last = match limit {
             Some(limit) => self.ranges.range::<[u8], _>((Unbounded, Included(limit))).next_back(),

@@ -1,10 +1,10 @@
-//! [`steps`]: the operations of a transaction, with those of inner ones gathered.
+//! [`steps`]: parses the flat operation list of a transaction into operations and nested transactions.
 
 use crate::condition::Condition;
 use crate::range_query::RangeQuery;
 use crate::transaction::{Delete, Operation, Put, Transaction};
 
-/// An operation, or a whole inner transaction.
+/// An operation, or a complete nested transaction.
 #[derive(Clone, Copy)]
 pub(crate) enum Step<'a> {
     Range(&'a RangeQuery),
@@ -13,7 +13,7 @@ pub(crate) enum Step<'a> {
     Transaction(Branches<'a>),
 }
 
-/// The conditions of a transaction, and its operations for both outcomes.
+/// The conditions of a transaction, with its success and failure branches.
 #[derive(Clone, Copy)]
 pub(crate) struct Branches<'a> {
     pub(crate) conditions: &'a [Condition],
@@ -28,7 +28,7 @@ impl<'a> Branches<'a> {
     }
 }
 
-/// The steps that these operations consist of. An inner transaction that announces more operations than there are gets the rest.
+/// Returns the steps of `operations`. A nested transaction that declares more operations than remain takes all remaining operations.
 pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = Step<'_>> {
     std::iter::from_fn(move || {
         let (first, mut rest) = operations.split_first()?;

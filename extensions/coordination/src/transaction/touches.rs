@@ -1,26 +1,26 @@
-//! [`Touch`]: what a transaction may read or change, for services that check permissions.
+//! [`Touch`]: the accesses that a transaction may make, for permission checks.
 
 use crate::condition::Condition;
 use crate::key_range::KeyRange;
 use crate::lease_id::LeaseId;
 use crate::transaction::{Operation, PutLease, Transaction};
 
-/// Something that a transaction may do.
+/// An access that a transaction may make.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Touch {
-    /// It compares or reads these keys, or returns what they were.
+    /// A comparison or read of the keys, or a request for their previous values.
     Read(KeyRange),
-    /// It puts or deletes them.
+    /// A put or delete of the keys.
     Write(KeyRange),
-    /// It puts a key that ends with this lease.
+    /// A put that attaches a key to the lease.
     Attach(LeaseId),
 }
 
 impl Transaction {
-    /// All that it may do, whether its conditions hold or not, inner transactions included.
+    /// Returns all possible accesses, in both branches and in nested transactions.
     pub fn touches(&self) -> impl Iterator<Item = Touch> + '_ {
-        // The operations of inner transactions follow them.
+        // Nested operations are stored inline, so no recursion is needed.
         let operations = || self.success.iter().chain(&self.failure);
         let inner: fn(&Operation) -> &[Condition] = |operation| match operation {
             Operation::Transaction { conditions, .. } => conditions,

@@ -1,4 +1,4 @@
-//! [`Hub`]: hands each change to the watches that it concerns, where commands are applied, and never waits for one.
+//! [`Dispatcher`]: delivers each change to the matching watches. Runs on the apply path and never waits for a watch.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -14,13 +14,13 @@ use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::watch::interests::{Interests, WatchId};
 
-/// Changes of one revision.
+/// A revision with its events.
 pub(super) type Changed = (Revision, Arc<[Event]>);
 
-/// How many revisions wait for a watch. One that falls further behind reads them from the history again, so that it takes no memory.
+/// Maximum number of revisions queued per watch. On overflow, the queue is freed and the watch catches up from the history.
 pub(crate) const WAITING_MAX: usize = if cfg!(test) { 3 } else { 1000 };
 
-/// What has changed, and who watches it.
+/// The registry of a store's watches, with a copy of the history for watches that are behind.
 #[derive(Debug)]
 pub(crate) struct Hub {
     state: Mutex<State>,
@@ -34,7 +34,7 @@ impl Default for Hub {
 
 #[derive(Default, Debug)]
 pub(super) struct State {
-    /// Everything up to here was handed out.
+    /// The latest dispatched revision.
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
     pub(super) changes: History,
@@ -43,7 +43,7 @@ pub(super) struct State {
     newest: WatchId,
 }
 
-/// Hashes the number of a watch, which is looked up for each of its changes. The hub chooses the numbers, so nobody can make them collide.
+/// A fast hasher for watch IDs, which are looked up for each change. The dispatcher assigns the IDs, so clients cannot force collisions.
 #[derive(Default)]
 struct IdHasher(u64);
 
@@ -61,7 +61,7 @@ impl Hasher for IdHasher {
     }
 }
 
-/// What waits for one watch. Locked only while the hub is, or for a moment by the watch itself.
+/// The pending changes and waker of a watch. Locked either under the dispatcher's lock, or briefly by the watch.
 #[derive(Default, Debug)]
 pub(super) struct Inbox {
     pub(super) waiting: Mutex<Waiting>,
@@ -70,14 +70,14 @@ pub(super) struct Inbox {
 
 #[derive(Default, Debug)]
 pub(super) struct Waiting {
-    /// Revisions that concern the watch.
+    /// Undelivered revisions that match the watch.
     pub(super) queue: VecDeque<Changed>,
-    /// The watch has to read the history from here on. Until then the queue stays empty.
+    /// If set, the watch must catch up from the history, starting at this revision. The queue stays empty meanwhile.
     pub(super) behind_from: Option<Revision>,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No panic leaves the state half-changed.
+    // Poisoning is harmless, because no panic leaves the state inconsistent.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -86,7 +86,7 @@ impl Hub {
         lock(&self.state)
     }
 
-    /// Hands out what has changed since the last call.
+    /// Dispatches the revisions that `contents` has gained since the last call.
     pub(crate) fn follow(&self, contents: &Contents) {
         let mut state = self.state();
         state.compacted = contents.compacted();
@@ -101,7 +101,7 @@ impl Hub {
         state.changes.follow(contents.history());
     }
 
-    /// The store was replaced by a snapshot. Each watch goes on where it is, with the snapshot's history.
+    /// Switches to the history of a restored snapshot. Each watch catches up from its current position.
     pub(crate) fn reset(&self, contents: &Contents) {
         let mut state = self.state();
         let next = state.revision.next();
@@ -120,7 +120,7 @@ impl Hub {
         }
     }
 
-    /// Begins a watch, which sees the changes from this revision on.
+    /// Registers a watch on `range` that starts at revision `first`.
     pub(super) fn register(&self, range: &KeyRange, first: Revision) -> (WatchId, Arc<Inbox>) {
         let mut state = self.state();
         state.newest += 1;
@@ -144,9 +144,9 @@ impl Inbox {
     fn receive(&self, changed: Changed) {
         let mut waiting = lock(&self.waiting);
         if waiting.behind_from.is_some() {
-            return; // it will find this in the history
+            return; // the watch will read this revision from the history
         }
-        // The first change has woken the watch, which takes all at once.
+        // The first queued revision has already woken the watch, which drains the whole queue.
         let is_woken = !waiting.queue.is_empty();
         if waiting.queue.len() == WAITING_MAX {
             waiting.behind_from = waiting.queue.front().map(|(revision, _)| *revision);

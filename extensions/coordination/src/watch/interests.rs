@@ -1,4 +1,4 @@
-//! [`Interests`]: finds the watches that a change concerns.
+//! [`WatchIndex`]: finds the watches that match a changed key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -7,15 +7,15 @@ use bytes::Bytes;
 use crate::event::Event;
 use crate::key_range::{End, KeyRange};
 
-/// The number of a watch.
+/// The identifier of a watch.
 pub(super) type WatchId = u64;
 
-/// What each watch is interested in. Nearly all watch one key or one prefix, and are found by it, however many there are.
+/// An index of watches by key range. Most watches cover a single key or a prefix, and are found by hash lookup. Other ranges are scanned.
 #[derive(Default, Debug)]
 pub(super) struct Interests {
     keys: HashMap<Bytes, BTreeSet<WatchId>>,
     prefixes: HashMap<Bytes, BTreeSet<WatchId>>,
-    /// How many prefixes have each length.
+    /// The number of watched prefixes of each length.
     lengths: BTreeMap<usize, usize>,
     others: BTreeMap<WatchId, KeyRange>,
 }
@@ -50,7 +50,7 @@ impl Interests {
         }
     }
 
-    /// The watches that any of these changes concerns, each once, in the order of their numbers.
+    /// Returns the IDs of the watches that match any of `events`, sorted and without duplicates.
     pub(super) fn of(&self, events: &[Event]) -> Vec<WatchId> {
         let (mut found, mut different) = (Vec::new(), 0);
         for key in events.iter().map(|event| &event.now.key[..]) {
@@ -59,7 +59,7 @@ impl Interests {
                 found.extend(self.prefixes.get(&key[..*length]).into_iter().flatten());
             }
             found.extend(self.others.iter().filter(|(_, range)| range.contains(key)).map(|(id, _)| id));
-            // Many changes may concern the same watches.
+            // Deduplicate early, because many events may match the same watches.
             if found.len() > 2 * different {
                 different = sort_out(&mut found);
             }
@@ -69,7 +69,7 @@ impl Interests {
     }
 }
 
-/// Leaves each watch once, and returns how many there are.
+/// Sorts and deduplicates `watches`, and returns the new length.
 fn sort_out(watches: &mut Vec<WatchId>) -> usize {
     watches.sort_unstable();
     watches.dedup();
@@ -80,7 +80,7 @@ fn is_prefix(range: &KeyRange) -> bool {
     KeyRange::prefix(range.start.clone()) == *range
 }
 
-/// Returns whether no watch of this key is left.
+/// Removes the watch `id` from `key`. Returns true if it was the last watch on `key`.
 fn remove(watches: &mut HashMap<Bytes, BTreeSet<WatchId>>, key: &Bytes, id: WatchId) -> bool {
     let Some(of_key) = watches.get_mut(key) else { return false };
     of_key.remove(&id);

@@ -1,4 +1,4 @@
-//! [`Watches`]: follows changes. *Patterns of Distributed Systems*, "State Watch".
+//! [`Watches`]: change notifications. *Patterns of Distributed Systems*, "State Watch".
 
 pub(crate) mod hub;
 mod interests;
@@ -18,12 +18,12 @@ use crate::revision::Revision;
 use crate::watch::hub::{Changed, Hub, Inbox, lock};
 use crate::watch::interests::WatchId;
 
-/// How many revisions a watch that is behind reads at once.
+/// Maximum number of matching revisions that a watch reads from the history per batch.
 const READ_MAX: usize = if cfg!(test) { 2 } else { 1000 };
-/// How many it looks through at once. Then other tasks have a turn.
+/// Maximum number of revisions that a watch scans per batch before it yields to other tasks.
 const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 
-/// Follows the changes of a [`Store`](crate::Store), on the node that applies them. Get it from the store before a node takes that:
+/// A handle for watching the changes that a node applies to a [`Store`](crate::Store). Get the handle before moving the store into the node:
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), quorate_coordination::Refusal> {
@@ -45,15 +45,16 @@ const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 ///
 /// # Guarantees
 ///
-/// A watch sees every change of its keys once, in order, and all changes of a revision together. It may lag: it sees what its node has
-/// applied. A slow one delays neither others nor writes, and takes no memory: it reads what it missed from the history.
+/// A watch delivers every change of its keys exactly once and in order, with all changes of a revision together. A watch reflects its
+/// node's applied state, which may lag. A slow watch delays neither writes nor other watches. It needs no growing buffer, because it catches
+/// up from the history.
 #[derive(Clone, Default, Debug)]
 pub struct Watches(Arc<Hub>);
 
 impl Watches {
-    /// Watches these keys: from this revision on, or without one for the changes that this node applies from now on.
+    /// Watches `range`, starting at revision `first`, or with the next change that this node applies if `first` is `None`.
     ///
-    /// A node that has just started applies its log again. So read first, and watch from the revision after that of the answer.
+    /// A restarted node replays its log. To avoid seeing old changes, read first, and watch from the revision after that of the response.
     pub fn watch(&self, range: impl Into<KeyRange>, first: Option<Revision>) -> Watch {
         let range = range.into();
         let first = first.unwrap_or_else(|| self.0.state().revision.next());
@@ -61,7 +62,7 @@ impl Watches {
         Watch { hub: self.0.clone(), id, range, first, inbox }
     }
 
-    /// The revision that this node has reached. A watch from the next one on sees every later change.
+    /// Returns the revision that this node has applied. A watch from the next revision sees every later change.
     pub fn revision(&self) -> Revision {
         self.0.state().revision
     }
@@ -75,37 +76,37 @@ impl Watches {
     }
 }
 
-/// Follows some keys, until it is dropped.
+/// A watch on a key range, active until it is dropped.
 #[derive(Debug)]
 pub struct Watch {
     hub: Arc<Hub>,
     id: WatchId,
     range: KeyRange,
-    /// Earlier changes are not shown.
+    /// The first revision to deliver.
     first: Revision,
     inbox: Arc<Inbox>,
 }
 
-/// Changes that a [`Watch`] saw.
+/// A batch of changes that a [`Watch`] delivers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Changes {
-    /// The revision of the last one. To continue elsewhere, watch from the next one on.
+    /// The revision of the last change. To resume on another node, watch from the next revision.
     pub revision: Revision,
-    /// The changes, in order: whole revisions, each with its number as `mod_revision` of [`Event::now`].
+    /// The events of 1 or more complete revisions, in order. The revision of an event is the `mod_revision` of [`Event::now`].
     pub events: Vec<Event>,
 }
 
 impl Watch {
-    /// The next changes. Dropping the future loses none.
+    /// Waits for the next changes. Cancel safe.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`] if changes that it has not seen are gone. Then read the keys anew, and watch from the next revision on.
+    /// [`Refusal::Compacted`] if undelivered changes were compacted. Read the keys again, and watch from the revision after that read.
     pub async fn next(&mut self) -> Result<Changes, Refusal> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Like [`next`](Self::next), for futures of your own.
+    /// Polls for the next changes. The poll-based form of [`next`](Self::next).
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Changes, Refusal>> {
         self.inbox.waker.register(cx.waker());
         loop {
@@ -145,7 +146,7 @@ impl Watch {
         has_begun && is_watched
     }
 
-    /// The revision up to which this watch has seen everything. `None` while changes wait for it.
+    /// Returns the revision up to which all changes were delivered, or `None` while changes are pending.
     pub fn progress(&self) -> Option<Revision> {
         let state = self.hub.state();
         let waiting = lock(&self.inbox.waiting);
@@ -156,7 +157,7 @@ impl Watch {
         Some(state.revision).filter(|revision| is_done && *revision >= self.first.prev())
     }
 
-    /// Reads some revisions that concern the watch. Once there are no more, the hub hands it the next ones.
+    /// Reads a batch of matching revisions from the history. Once the watch has caught up, the dispatcher queues further revisions for it.
     fn read_history(&self, first: Revision) -> Result<Vec<Changed>, Refusal> {
         let first = first.max(self.first);
         let (changes, newest, compacted) = {
@@ -182,7 +183,7 @@ impl Watch {
                 break;
             }
         }
-        // The hub is locked, so that nothing comes between the last revision read and the first one handed out.
+        // Hold the dispatcher's lock, so that no revision is lost between the history and the queue.
         let state = self.hub.state();
         let mut waiting = lock(&self.inbox.waiting);
         waiting.behind_from = Some(read_upto.next()).filter(|_| read_upto < state.revision);

@@ -1,4 +1,4 @@
-//! The laws of watches, under any schedule of changes, snapshots and slow watchers.
+//! Tests of the watch guarantees under random interleavings of writes, snapshots and slow watchers.
 
 use consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 use futures::FutureExt;
@@ -12,9 +12,9 @@ use crate::{Command, Delete, Put, Store, Transaction};
 enum Step {
     Put(&'static str),
     DeleteAll,
-    /// Watches a range, from so many revisions before the next one on; below 0 after it.
+    /// Starts a watch on the range. The number is subtracted from the next revision, so a negative number starts in the future.
     Watch(KeyRange, i64),
-    /// Lets a watch receive what there is.
+    /// Drains the watch with this index.
     Receive(usize),
     Compact,
     Restore,
@@ -33,7 +33,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A watch, and what it has to see.
+/// A watch, with the events that it has delivered.
 struct Watcher {
     watch: Watch,
     seen: Vec<Event>,
@@ -42,7 +42,7 @@ struct Watcher {
 
 impl Watcher {
     fn receive(&mut self, compacted: Revision) {
-        // It goes on with its history by itself, as often as it wakes its task.
+        // A watch that reads the history may wake itself and return `Pending`, so poll repeatedly.
         let mut turns_left = 20;
         while turns_left > 0 {
             let Some(received) = self.watch.next().now_or_never() else {
@@ -69,7 +69,7 @@ impl Watcher {
         }
     }
 
-    /// It has seen what it had to, up to the revision that it names.
+    /// Checks that the delivered events are a prefix of the expected events, and complete up to the reported progress.
     fn check(&self, history: &[Event]) {
         let concerns = |event: &&Event| {
             event.now.mod_revision >= self.watch.first && self.watch.range.contains(&event.now.key)

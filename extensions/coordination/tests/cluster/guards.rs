@@ -1,4 +1,4 @@
-//! Leases, locks and elections.
+//! Tests of leases, locks and elections.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ pub(crate) async fn who_asks_for_a_lock_first_has_it_first<E: Engine>() {
     assert!(third.await.unwrap().unwrap().fencing_token() > token);
 }
 
-/// A holder that is cut off can't renew its lease, and learns in time that it has lost the lock.
+/// A partitioned holder cannot renew its lease, and considers the lock lost before the next holder acquires it.
 pub(crate) async fn a_lock_is_lost_before_another_one_holds_it<E: Engine>() {
     let network = LocalNetwork::new();
     let [a, b, _c] = cluster::<E>(&network);
@@ -52,7 +52,7 @@ pub(crate) async fn a_lock_is_lost_before_another_one_holds_it<E: Engine>() {
     next.transaction(write("b")).await.unwrap();
     let late = loop {
         match lock.transaction(write("a")).await {
-            Err(Error::Node(_)) => {} // it has not found the others yet
+            Err(Error::Node(_)) => {} // the node has not reconnected yet
             late => break late,
         }
     };
@@ -61,7 +61,7 @@ pub(crate) async fn a_lock_is_lost_before_another_one_holds_it<E: Engine>() {
     assert!(next_leader.fencing_token() > leadership.fencing_token());
 }
 
-/// Its lease ended without its notice.
+/// The lease is revoked without the holder noticing, as if the holder had been paused.
 pub(crate) async fn a_holder_that_was_paused_changes_nothing<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
     let lock = a.lease(LONG).await.unwrap().lock("l").await.unwrap();
@@ -80,7 +80,7 @@ pub(crate) async fn a_dropped_future_leaves_no_key_in_the_queue<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
     let held = a.lock("l").await.unwrap();
     let lease = b.lease(LONG).await.unwrap();
-    // One is dropped before its key is there, the other one while it waits.
+    // The first future is dropped before its key is put. The second future is dropped while it waits.
     drop(timeout(Duration::ZERO, lease.lock("l")).await);
     let waits = tokio::spawn({
         let lease = lease.clone();
@@ -115,7 +115,7 @@ pub(crate) async fn a_leader_proclaims_resigns_and_is_succeeded<E: Engine>() {
 
 pub(crate) async fn a_lease_outlasts_its_ttl_while_it_is_renewed<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
-    // On a busy machine a short lease may be lost, and is then taken anew.
+    // An overloaded machine may lose a short lease. Retry with a new lease.
     loop {
         let lease = a.lease(SHORT).await.unwrap();
         lease.put("alive", "a").await.unwrap();

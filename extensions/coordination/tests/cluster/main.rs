@@ -1,4 +1,4 @@
-//! [`Coordination`] on three nodes of one process, with every engine.
+//! Tests of [`Coordination`] on 3 in-process nodes, with every engine.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
@@ -12,7 +12,7 @@ use quorate::{Engine, LocalNetwork, LogStorage, MemoryLog};
 use quorate_coordination::{Coordination, KeyRange, RangeQuery, Store};
 use tokio::time::{sleep, timeout};
 
-/// Runs each test on each engine, within two minutes.
+/// Generates a test for each listed function and each engine, with a timeout of 2 minutes.
 macro_rules! on_every_engine {
     ($($chapter:ident { $($test:ident),+ $(,)? })+) => {
         on_every_engine!(raft, quorate::Raft: $($chapter { $($test),+ })+);
@@ -52,7 +52,7 @@ fn run(test: impl Future<Output = ()>) {
     runtime.block_on(async { timeout(Duration::from_secs(120), test).await.expect("it ends in time") });
 }
 
-/// A node of three.
+/// Starts node `id` of a 3-node cluster.
 fn start<E: Engine>(network: &LocalNetwork, id: u64, log: impl LogStorage) -> node::Node<Store> {
     let node = node::Node::builder("settings", id, [1, 2, 3], Store::default()).engine::<E>();
     node.storage(log).transport(network.transport(id)).start().unwrap()
@@ -62,7 +62,7 @@ fn cluster<E: Engine>(network: &LocalNetwork) -> [Coordination; 3] {
     [1, 2, 3].map(|id| Coordination::new(start::<E>(network, id, MemoryLog::new())).unwrap())
 }
 
-/// Waits until so many keys begin with this prefix.
+/// Waits until exactly `count` keys start with `prefix`.
 async fn until_count(coordination: &Coordination, prefix: impl Into<Bytes>, count: u64) {
     let all = RangeQuery::new(KeyRange::prefix(prefix));
     while coordination.range(all.clone()).await.unwrap().count != count {

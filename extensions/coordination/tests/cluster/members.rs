@@ -1,4 +1,4 @@
-//! Requests on any member, also after a restart.
+//! Tests of requests on leaders and followers, and across restarts.
 
 use quorate::{Engine, FileLog, FileLogOptions, LocalNetwork, LogStorage, MemoryLog};
 use quorate_coordination::{
@@ -24,7 +24,7 @@ pub(crate) async fn any_member_takes_any_request<E: Engine>() {
         seen.extend(changes.next().await.unwrap().events.into_iter().map(|event| event.is_delete));
     }
     assert_eq!(seen, [false, false, true, true]);
-    // Values that were replaced at once may be left out, the last one is not.
+    // An observer may skip short-lived values, but not the latest value.
     assert_eq!(b.put("k1", "3").await.unwrap(), Revision(5));
     while value.next().await.unwrap().is_none_or(|pair| pair.value != "3") {}
     let future = a.range(RangeQuery::new("k1").at(Revision(9))).await;
@@ -72,7 +72,7 @@ pub(crate) async fn time_passes_if_only_one_member_sees_to_it<E: Engine>() {
     let leader = nodes[0].known_leader();
     let other = nodes.iter().find(|node| Some(node.id()) != leader).unwrap();
     let other = Coordination::new(other.clone()).unwrap();
-    // On a busy machine it may be unknown whether a request has happened. Here it may happen twice.
+    // On an overloaded machine the outcome may be unknown. A duplicate grant is harmless here.
     let granted = loop {
         if let Ok(granted) = other.node().propose(Command::Grant { lease: None, ttl_seconds: 2 }).await {
             break granted;
@@ -83,6 +83,6 @@ pub(crate) async fn time_passes_if_only_one_member_sees_to_it<E: Engine>() {
     while let Err(error) = other.transaction(put.clone()).await {
         assert!(error.may_have_happened(), "{error}");
     }
-    // Reads let no time pass.
+    // Reads do not advance the lease clock.
     until_count(&other, "a", 0).await;
 }

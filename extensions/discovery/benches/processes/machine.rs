@@ -1,4 +1,4 @@
-//! One machine, as a process. An order names an event, and the answer says when it happened.
+//! The child process that runs a single machine. The parent sends the name of an event, and the child replies with the event's time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(crate) const SUSPECTED: &str = "suspected";
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// When each event happened.
+/// The time of each event, in seconds since the Unix epoch.
 type Events = watch::Sender<BTreeMap<&'static str, f64>>;
 
 #[tokio::main(flavor = "current_thread")]

@@ -1,7 +1,7 @@
-//! How long real processes take to find each other over UDP, and to suspect one that was killed, while one datagram in ten is lost.
+//! Measures how long real processes take to discover each other over UDP, and to suspect a killed process, at 10 % packet loss.
 //!
-//! `cargo bench -p quorate-discovery` starts 3, 5 and 50 machines in a random order, each with a node, TCP and files. `-- --machines 5
-//! --rounds 1` makes it shorter.
+//! `cargo bench -p quorate-discovery` starts 3, 5 and 50 machines in random order, each with a node, TCP and a file log.
+//! `-- --machines 5 --rounds 1` shortens the run.
 
 mod machine;
 #[allow(unreachable_pub, reason = "shared with other benchmarks")]
@@ -24,7 +24,7 @@ use median::median;
 use process::{Process, number};
 use relay::{Ports, Relay};
 
-/// Whatever ends a run.
+/// An error that aborts the benchmark.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 fn main() -> Result<(), Failure> {
@@ -48,12 +48,12 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Seconds since 1970, which all processes of a machine agree on.
+/// Returns the seconds since the Unix epoch, which are comparable between the processes of a host.
 fn now() -> f64 {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
 }
 
-/// The columns of the table.
+/// Runs a single round, and returns the table's 5 columns in seconds.
 fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
     let (folder, mut rng) = (tempfile::tempdir()?, StdRng::seed_from_u64(seed));
     let mut ports: Vec<Ports> =
@@ -74,7 +74,7 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
             data,
         ])?);
     }
-    // When it happened at the first and at the last machine.
+    // Returns the earliest and the latest time of an event across all machines.
     let when = |processes: &mut Vec<Process>, event: &str| {
         let times = processes.iter_mut().map(|process| Ok(process.ask(event)?.parse()?));
         let times = times.collect::<Result<Vec<f64>, Failure>>()?;
@@ -82,7 +82,7 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
     };
     let [_, found] = when(&mut processes, machine::FOUND)?;
     let [formed, read] = when(&mut processes, machine::READ)?;
-    // The machines agree that all are alive, so that what they suspect next is the kill.
+    // Wait until no machine is suspected, so that the next suspicion is caused by the kill.
     when(&mut processes, machine::CALM)?;
     let killed = now();
     drop(processes.swap_remove(rng.random_range(0..machines)));

@@ -1,4 +1,4 @@
-//! [`Relay`]: carries the datagrams between the machines, and loses one in ten.
+//! [`Relay`]: a UDP proxy between the machines that drops 10 % of the datagrams.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use crate::Failure;
 
 const LOSS: f64 = 0.1;
 
-/// Where a machine receives datagrams, and where the others send them: the relay is there.
+/// The ports of a machine: the machine listens on `own`, and advertises `public`, where the relay listens.
 #[derive(Clone, Copy)]
 pub(crate) struct Ports {
     pub(crate) own: u16,
     pub(crate) public: u16,
 }
 
-/// It ends when it is dropped.
+/// A running relay, which stops when it is dropped.
 pub(crate) struct Relay {
     _runtime: Runtime,
 }
@@ -36,7 +36,7 @@ impl Relay {
     }
 }
 
-/// Each datagram leaves from the public port of its sender, so that the answer comes through the relay, too.
+/// Forwards datagrams to the port `own`. Each datagram is sent from its sender's public port, so that replies also pass through the relay.
 async fn carry_to(own: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
     let mut buffer = vec![0; 1 << 16];
     loop {

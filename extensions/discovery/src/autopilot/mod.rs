@@ -1,7 +1,7 @@
-//! [`Autopilot`]: what the leader does for the members by itself. It adds machines, promotes learners, and replaces the dead.
+//! [`Autopilot`]: automatic membership management on the leader. Adds machines, promotes learners and replaces dead members.
 //!
-//! It only decides, and is pure; [`task`] runs it beside a node. What gossip says is a hint: a step is a change of the membership, which a
-//! majority has to write, and a member counts as dead only if the leader's own connection to it has been down for as long.
+//! The autopilot is pure decision logic, which [`task`] runs alongside a node. Gossip is only a hint. Each step is a membership change that
+//! a majority must commit. A member counts as dead only if the leader's own connection to it has also been down for `replace_after`.
 
 mod presence;
 pub(crate) mod task;
@@ -17,32 +17,32 @@ use crate::machine::Machine;
 
 pub(crate) use presence::{Presence, PresenceTracker};
 
-/// What the autopilot may do.
+/// The settings of the autopilot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
-    /// Learners are promoted until there are so many voters.
+    /// Target number of voters. Learners are promoted until the target is reached.
     pub(crate) voters: usize,
-    /// A member is removed once it has been dead for so long. `None`: never.
+    /// Time for which a member must be dead before it is removed. `None` disables removal.
     pub(crate) replace_after: Option<Duration>,
-    /// Members are dialled at the addresses that gossip reports.
+    /// Whether members are dialled at the addresses that gossip reports.
     pub(crate) follows_moves: bool,
 }
 
-/// A member, by the log and by the node's own connections.
+/// The state of a member, according to the membership and the local node's connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "independent facts, from three sources")]
 pub(crate) struct Member {
     pub(crate) node: NodeId,
     pub(crate) is_voter: bool,
     pub(crate) address: String,
-    /// The log records a disk for it: its node has run.
+    /// True if the membership records a `StoreId` for the member, which means that its node has run.
     pub(crate) has_store: bool,
     pub(crate) is_connected: bool,
-    /// Only a leader knows.
+    /// True if the member's log is nearly up to date. Known only on the leader.
     pub(crate) is_caught_up: bool,
 }
 
-/// One change of the membership.
+/// A membership change that the autopilot makes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Add {
@@ -52,7 +52,7 @@ pub(crate) enum Step {
     Promote {
         node: NodeId,
     },
-    /// A voter is dead, and a learner takes its place.
+    /// Replaces a dead voter with a learner.
     Replace {
         dead: NodeId,
         by: NodeId,
@@ -73,18 +73,18 @@ impl fmt::Display for Step {
     }
 }
 
-/// What the leader does about a machine that asks to be added.
+/// The leader's decision about a join request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
-    /// It is a member, as this node.
+    /// The machine is a member with this node ID.
     Member(NodeId),
-    /// The leader takes this step, for this reason, and decides again.
+    /// The leader must execute the step, for the given reason, and then decide again.
     After(Step, String),
-    /// It has to wait, for this reason.
+    /// The machine must wait, for the given reason.
     Wait(String),
 }
 
-/// A step that has failed is not taken again for so long, so that others get their turn.
+/// Backoff before a failed step is retried, so that other steps can proceed.
 const BACKOFF: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -93,9 +93,9 @@ pub(crate) struct Autopilot {
     now: Duration,
     members: Vec<Member>,
     machines: Vec<Machine>,
-    /// Since when this node has had no connection to these members.
+    /// For each disconnected member, the time since which the local node has had no connection to it.
     disconnected: BTreeMap<NodeId, Duration>,
-    /// Steps that have failed, and when.
+    /// Recently failed steps, with the time of each failure.
     failed: Vec<(Step, Duration)>,
 }
 
@@ -105,9 +105,9 @@ impl Autopilot {
         Self { policy, now: Duration::ZERO, members, machines, disconnected: BTreeMap::new(), failed }
     }
 
-    /// Takes note of what the node and gossip say now. Followers do it, too, so that a new leader does not begin to count again.
+    /// Records the current state of the members and of gossip. Followers also call this, so that a new leader need not restart its timers.
     pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
-        // A node that has not looked for a while, such as a paused one, does not know which peers were connected meanwhile.
+        // After a gap, such as a process pause, the node cannot know which peers were connected, so the timers restart.
         let has_watched = now <= self.now + task::UNWATCHED_MAX;
         let since = |node| self.disconnected.get(&node).copied().filter(|_| has_watched).unwrap_or(now);
         let away = members.iter().filter(|member| !member.is_connected);
@@ -120,7 +120,7 @@ impl Autopilot {
         self.failed.push((step, now));
     }
 
-    /// The leader's next step, and its reason.
+    /// Returns the next step for the leader, with its reason.
     pub(crate) fn next_step(&self) -> Option<(Step, String)> {
         let stand_bys =
             || self.members.iter().filter(|it| !it.is_voter && it.is_connected && it.is_caught_up);
@@ -149,17 +149,17 @@ impl Autopilot {
         self.machines.iter().filter(move |machine| machine.node == Some(node))
     }
 
-    /// Where to look for the members that are out of reach. Every node does that, also without a leader.
+    /// Returns the gossiped addresses to dial for disconnected members, if moves are followed. Used on every node, even without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.sightings().filter(|_| self.policy.follows_moves)
     }
 
-    /// The addresses of unreachable members that an operator has to confirm, if they are new.
+    /// Returns the gossiped addresses of disconnected members, if moves are not followed. An operator must confirm a changed address.
     pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.sightings().filter(|_| !self.policy.follows_moves)
     }
 
-    /// Where gossip has found the members that are out of reach.
+    /// Returns the address of each disconnected member that gossip reports as alive.
     fn sightings(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.members.iter().filter(|member| !member.is_connected).filter_map(|member| {
             let machine = self.machines_of(member.node).find(|machine| machine.is_alive())?;
@@ -167,22 +167,22 @@ impl Autopilot {
         })
     }
 
-    /// Why this member may be removed, if it may.
+    /// Returns the reason for removing `node`, or `None` if the member must stay.
     fn death(&self, node: NodeId) -> Option<String> {
         let after = self.policy.replace_after?;
         let disconnected = self.now.saturating_sub(*self.disconnected.get(&node)?);
-        // A machine that gossip does not know, or that has left, is judged by the connection alone.
+        // For a machine that is unknown to gossip or has left, only the connection counts.
         let present = self.machines_of(node).filter(|machine| !machine.has_left);
         let dead_for =
             present.map(|it| it.suspected_for.unwrap_or_default()).fold(disconnected, Duration::min);
-        // If the majority looks dead, this node is probably the one that is cut off.
+        // If a majority appears dead, the local node is probably the partitioned node.
         let voters = || self.members.iter().filter(|member| member.is_voter);
         let has_majority = voters().filter(|voter| voter.is_connected).count() * 2 > voters().count();
         (dead_for >= after && has_majority)
             .then(|| format!("node {node} has been dead for {} s", dead_for.as_secs()))
     }
 
-    /// Decides about a machine that asks to be added. The machine asks until it has an answer, and gets the same node each time.
+    /// Decides about a join request. Idempotent: the machine retries until it gets a response, and gets the same node ID each time.
     pub(crate) fn admit(&self, request: &JoinRequest) -> Admission {
         let JoinRequest { machine, address, .. } = request;
         let there = self.members.iter().find(|member| member.address == *address);
@@ -232,7 +232,7 @@ impl Autopilot {
         format!("{address} is the address of node {node}; {remedy}")
     }
 
-    /// The next id behind all that were in use: a machine that was removed may return with its own.
+    /// Returns a node ID above all IDs that were ever used, because a removed machine may return with its old ID.
     fn free_node(&self, last_node: u64) -> NodeId {
         let last =
             self.members.iter().map(|member| member.node.0).fold(last_node.saturating_add(1), u64::max);

@@ -1,36 +1,36 @@
-//! [`Presence`]: what a machine makes of the removal of its node.
+//! [`Presence`]: decides whether a machine rejoins after its node was removed.
 
 use std::time::Duration;
 
-/// Whether a machine's node belongs to the cluster.
+/// The membership state of a machine's node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Presence {
     Member,
-    /// It was removed while it ran, so somebody wanted that. It stays out until it is started again.
+    /// The node was removed while it was running, so the removal was intended. The machine stays out until it is restarted.
     Left,
-    /// It has been away, and has found no leader since. The members refuse a node that they have removed meanwhile, so its machine asks to
-    /// be added as a learner. That changes nothing if it still is a member.
+    /// The node was absent and has found no leader since. Members reject a node that they removed meanwhile, so the machine asks to be added
+    /// as a learner. The request has no effect if the node is still a member.
     Returning,
 }
 
-/// After it is back, a node may take so long to learn that it was removed meanwhile.
+/// Time after the end of an absence in which a removal is still attributed to that absence.
 const LEARNS_WITHIN: Duration = Duration::from_secs(10);
 
-/// Tells a removal of a node that runs from one in its absence.
+/// A tracker that distinguishes the removal of a running node from a removal during the node's absence.
 #[derive(Debug)]
 pub(crate) struct PresenceTracker {
-    /// An absence of this length may have been taken for death.
+    /// Shortest absence for which the leader may have removed the node as dead.
     absence_min: Option<Duration>,
-    /// When the node last had a leader, since it started.
+    /// The last time at which the node had a leader, since the process started.
     led_at: Option<Duration>,
-    /// When such an absence last seemed to end: a node that was paused believes in its leader for a moment.
+    /// The time at which the last long absence appeared to end. A node that resumes from a pause briefly reports its old leader.
     back_at: Option<Duration>,
     presence: Presence,
 }
 
 impl PresenceTracker {
     pub(crate) fn new(replace_after: Option<Duration>) -> Self {
-        // The leader counts by another clock, and may have lost the connection before this node did.
+        // Use 70 %, because the leader has another clock and may have lost the connection earlier.
         let absence_min = replace_after.map(|after| after / 10 * 7);
         Self { absence_min, led_at: None, back_at: None, presence: Presence::Returning }
     }
@@ -54,7 +54,7 @@ impl PresenceTracker {
 mod tests {
     use super::*;
 
-    /// What a node makes of its removal at this second, after it had a leader at those.
+    /// Returns the presence of a node that had a leader at the seconds in `led` and sees its removal at `second`.
     fn removed_at(second: u64, led: &[u64], replace_after: Option<u64>) -> Presence {
         let mut tracker = PresenceTracker::new(replace_after.map(Duration::from_secs));
         for at in led {

@@ -1,4 +1,4 @@
-//! [`Task`]: runs the [`Autopilot`] beside a node, and takes its steps.
+//! [`Task`]: runs the [`Autopilot`] alongside a node, and executes its steps.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,13 +14,13 @@ use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::driver::{Command, Placed};
 use crate::machine::Machine;
 
-/// How often the task looks at its node and at the machines.
+/// Interval at which the task polls the node's status and gossip.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// After a longer time between two looks, the autopilot begins to count again.
+/// Longest gap between 2 polls that does not restart the autopilot's disconnection timers.
 pub(crate) const UNWATCHED_MAX: Duration = Duration::from_secs(3);
-/// A learner has caught up if it lacks no more entries than this.
+/// Maximum lag, in log entries, of a learner that counts as caught up.
 const LAG_MAX: u64 = 1000;
-/// A member that is suspected gets a note at once, and another one after each of these times.
+/// Durations of silence at which a warning about a suspected member is issued.
 const NOTE_AFTER: [Duration; 4] =
     [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60), Duration::from_secs(600)];
 
@@ -30,7 +30,7 @@ pub(crate) struct Task<S: StateMachine> {
     commands: mpsc::Sender<Command>,
     autopilot: Autopilot,
     presence: PresenceTracker,
-    /// For each member that is suspected, how many notes it has got.
+    /// The number of warning thresholds that each suspected member has passed.
     notes: BTreeMap<NodeId, usize>,
     /// The new addresses that the operator was asked to confirm.
     unconfirmed: BTreeMap<NodeId, String>,
@@ -57,8 +57,8 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Runs until the node stops, or discovery ends. If discovery has failed, so does the node; if the service has dropped it, the node's
-    /// status says so.
+    /// Runs until the node stops or discovery ends. If discovery has failed, the node is stopped with the error. If the service has dropped
+    /// discovery, a warning is added to the node's status.
     pub(crate) async fn run(
         self,
         requests: mpsc::Receiver<(SocketAddr, JoinRequest)>,
@@ -72,7 +72,7 @@ impl<S: StateMachine> Task<S> {
         if node.status().stopped.is_some() {
             return;
         }
-        // The supervisor of discovery's tasks reports a panic after the task has closed its channels.
+        // Wait for the supervisor, which reports a panic only after the failed task has closed its channels.
         match placed.wait_for(Result::is_err).await.as_deref() {
             Ok(Err(error)) => node.fail(error.to_string()),
             _ => node.note(
@@ -82,7 +82,7 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Takes one step at a time.
+    /// Handles join requests and periodic polls, with at most 1 membership change in flight.
     async fn steer(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
         let mut look = interval(LOOK_EVERY);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -103,7 +103,7 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    /// Passes on hints, notes suspicions, and takes a step if the node leads. `None` once the node has stopped.
+    /// Passes address hints to the node, issues warnings, and executes a step on the leader. Returns `None` once the node has stopped.
     async fn look(&mut self) -> Option<Command> {
         let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
         let is_led =
@@ -117,13 +117,13 @@ impl<S: StateMachine> Task<S> {
             && !status.membership.is_joint()
             && let Some((step, reason)) = self.autopilot.next_step()
         {
-            let _ = self.take(step, &reason).await; // a failure is noted
+            let _ = self.take(step, &reason).await; // `execute` reports failures
         }
         let reaches_quorum = status.membership.quorum_holds(|node| is_connected(&status, node));
         Some(Command::Presence { presence, reaches_quorum })
     }
 
-    /// Adds a note for each new address that waits for the operator.
+    /// Issues a warning for each new address that an operator must confirm.
     fn note_moves(&mut self, status: &Status) {
         let mut unconfirmed = BTreeMap::new();
         for (node, address) in self.autopilot.unconfirmed() {
@@ -159,7 +159,7 @@ impl<S: StateMachine> Task<S> {
         self.autopilot.observe(self.began.elapsed(), members.members().map(member).collect(), machines);
     }
 
-    /// Adds a note when a member is suspected, as the suspicion grows, and when the member answers again.
+    /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and when the member recovers.
     fn note_suspicions(&mut self, members: &Membership) {
         self.notes.retain(|node, _| members.contains(*node));
         for machine in self.machines.borrow().iter() {
@@ -196,7 +196,7 @@ impl<S: StateMachine> Task<S> {
                 }
                 _ => return JoinOutcome::NotYet("the cluster has no leader".to_owned()),
             }
-            // The status may not show the last change yet.
+            // The status may not reflect the last membership change yet.
             let members = match self.node.members().await {
                 Ok(members) => members,
                 Err(error) => return JoinOutcome::NotYet(error.to_string()),
@@ -247,7 +247,7 @@ fn is_connected(status: &Status, node: NodeId) -> bool {
         || status.connections.iter().any(|it| it.peer == node && it.reach == ConnectionState::Open)
 }
 
-/// The members once a learner has taken the place of a voter.
+/// Returns the membership in which the learner `by` replaces the voter `dead`.
 fn replaced(members: &Membership, dead: NodeId, by: NodeId) -> Result<Membership, MembershipError> {
     let voters = members.voters().iter().map(|voter| if *voter == dead { by } else { *voter });
     let learners = members.learners().iter().copied().filter(|learner| *learner != by);

@@ -1,4 +1,4 @@
-//! What the autopilot does, and what it leaves alone.
+//! Unit tests of the autopilot's decisions.
 
 use super::*;
 use crate::machine::MachineId;
@@ -16,7 +16,7 @@ fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
     Machine { id, address, node, suspected_for, has_left: false, endpoint, started_at: 0, cluster: None }
 }
 
-/// The nodes 1 to 3 vote, and 4 is a standby. Some are disconnected.
+/// Returns voters 1 to 3 and learner 4. The nodes in `disconnected` have no connection.
 fn members(disconnected: &[u64]) -> Vec<Member> {
     let member = |node| Member {
         node: NodeId(node),
@@ -29,7 +29,7 @@ fn members(disconnected: &[u64]) -> Vec<Member> {
     (1..=4).map(member).collect()
 }
 
-/// An autopilot that has seen the same for so long.
+/// Returns an autopilot that has observed the same state every second for `time`.
 fn watched(time: Duration, policy: Policy, members: &[Member], machines: &[Machine]) -> Autopilot {
     let mut autopilot = Autopilot::new(policy);
     for second in 0..=time.as_secs() {

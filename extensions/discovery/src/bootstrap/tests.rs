@@ -1,4 +1,4 @@
-//! Machines vote on a network that loses, delays, doubles and cuts, on views of each other that are wrong, and through restarts.
+//! Simulation of the bootstrap protocol under message loss, delay, duplication, partitions, wrong gossip views and restarts.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -7,9 +7,9 @@ use super::*;
 
 struct Simulated {
     bootstrap: Bootstrap,
-    /// By its own clock, which may be wrong.
+    /// The start time on the machine's own clock, which may be wrong.
     started_at: u64,
-    /// What it would have after a restart.
+    /// The state that survives a restart.
     saved: (Vote, Option<InitialMembers>),
 }
 
@@ -19,7 +19,7 @@ struct Simulation {
     machines: Vec<Simulated>,
     sent: Vec<(Duration, MachineId, MachineId, Message)>,
     now: Duration,
-    /// The least that a message takes.
+    /// Minimum message delay.
     delay: Duration,
 }
 
@@ -38,7 +38,7 @@ impl Simulation {
         Self { rng, expected, machines, sent: Vec::new(), now: Duration::ZERO, delay: Duration::ZERO }
     }
 
-    /// What gossip says: these machines, and which are at the seeds.
+    /// Returns a gossip view of the machines for which `of` is true, with the machines in `seeds` as seeds.
     fn view(&self, of: impl Fn(u64) -> bool, seeds: &[u64]) -> View {
         let seen: Vec<u64> = (0..self.machines.len() as u64).filter(|machine| of(*machine)).collect();
         let candidate = |machine: &u64| Candidate {
@@ -70,7 +70,7 @@ impl Simulation {
         }
     }
 
-    /// Lets time pass. Machines reach those on their side of the network.
+    /// Runs for `time`. Machines reach only machines on the same `side` of a partition. `faults` is the fault probability.
     fn run(&mut self, time: Duration, seeds: &[u64], side: impl Fn(u64) -> usize, faults: f64) {
         let end = self.now + time;
         while self.now < end {
@@ -100,7 +100,7 @@ impl Simulation {
         }
     }
 
-    /// The clusters that were begun.
+    /// Returns the distinct decided values.
     fn clusters(&self) -> Vec<&InitialMembers> {
         let mut clusters: Vec<_> =
             self.machines.iter().filter_map(|machine| machine.bootstrap.decided()).collect();
@@ -142,7 +142,7 @@ fn two_halves_that_are_both_large_enough_begin_one_cluster_at_most() {
 fn the_simulation_finds_two_clusters_if_quorums_do_not_meet() {
     let finds = |seed| {
         let mut simulation = Simulation::new(seed, 6, 3);
-        // Each half has seeds of its own.
+        // An empty seed list.
         simulation.run(Duration::from_secs(5), &[], |machine| usize::from(machine < 3), 0.0);
         simulation.clusters().len()
     };

@@ -1,5 +1,4 @@
-//! Gossip that lies about everything, beside real nodes: nothing acknowledged is lost, no two replicas differ, and no two members lead in
-//! one term.
+//! Real nodes with arbitrary false gossip: no acknowledged write is lost, replicas do not diverge, and each term has at most 1 leader.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +17,7 @@ use crate::autopilot::task::Task;
 use crate::datagram::JoinRequest;
 use crate::machine::{Machine, MachineId};
 
-/// All commands, in their order.
+/// A state machine that records all commands in order.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct History(Vec<u64>);
 
@@ -34,7 +33,7 @@ impl StateMachine for History {
     quorate::snapshot_with_serde!(nonblocking);
 }
 
-/// The nodes 1 to 3 are the initial members.
+/// Starts node `id`. Nodes 1 to 3 are the initial members, and node 4 joins.
 async fn start(id: u64, addresses: &[String], folder: &Path) -> Node<History> {
     let peers: Vec<(u64, String)> = (1..=4).zip(addresses.iter().cloned()).collect();
     let log = FileLog::open_with_config(
@@ -48,7 +47,7 @@ async fn start(id: u64, addresses: &[String], folder: &Path) -> Node<History> {
     if id <= 3 { builder } else { builder.join() }.start().unwrap()
 }
 
-/// Any machines, nodes and states, at any of these addresses.
+/// Returns random machine reports, with arbitrary nodes and states at any of `addresses`.
 pub(super) fn lie(rng: &mut StdRng, addresses: &[String]) -> Vec<Machine> {
     let count = rng.random_range(0..8);
     let mut machine = |_| Machine {
@@ -64,7 +63,7 @@ pub(super) fn lie(rng: &mut StdRng, addresses: &[String]) -> Vec<Machine> {
     (0..count).map(&mut machine).collect()
 }
 
-/// The history that a voter has once the cluster serves again.
+/// Retries a linearizable read on each node until a read succeeds, and returns the history.
 async fn read(nodes: &[Node<History>]) -> Vec<u64> {
     for node in nodes.iter().cycle() {
         if let Ok(history) = node.read(|history| history.0.clone()).await {
@@ -78,7 +77,7 @@ async fn read(nodes: &[Node<History>]) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
     let addresses = tests::ports::free_ports::<6>().map(|port| format!("127.0.0.1:{port}"));
-    // No node is at the last two.
+    // No node runs at the last 2 addresses.
     let _held = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
     let (folder, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
     let placed = watch::Sender::new(Ok(true));
@@ -107,7 +106,7 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
         let request =
             JoinRequest { machine: MachineId(9), node, address: addresses[address].clone(), last_node: 0 };
         let _ = requests[round % 4].try_send((([127, 0, 0, 1], 9).into(), request));
-        // One is away for a while, so that rumours about it have something to build on.
+        // Stop a node for a while, so that false gossip about it can affect the autopilot.
         let away = round / 50;
         if round % 50 == 10 {
             nodes[away].shutdown().await;

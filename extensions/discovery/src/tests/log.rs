@@ -1,5 +1,5 @@
-//! [`Log`]: a model of what the nodes of the simulated machines agree on. It takes the autopilot's steps, and checks each against what
-//! really happened.
+//! [`Log`]: a model of the replicated membership of the simulated machines. Executes the autopilot's steps, and checks each step against
+//! the true state of the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::machine::MachineId;
 use crate::tests::lies::lie;
 use crate::tests::network::{DRIFT, Network, Process, endpoint};
 
-/// A new learner has caught up after so long.
+/// Time that a new learner takes to catch up.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) is_voter: bool,
     pub(super) address: String,
-    /// The machine whose node has run first as this member, and since when.
+    /// The first machine that ran as this member, and the time at which it was recorded.
     store: Option<(MachineId, Duration)>,
 }
 
@@ -30,13 +30,13 @@ pub(super) struct Entry {
 pub(super) struct Log {
     initial: Option<InitialMembers>,
     pub(super) members: BTreeMap<u64, Entry>,
-    /// The address of the leader.
+    /// The address index of the leader.
     leader: Option<usize>,
-    /// When the machine at an address was last connected to a node.
+    /// The last time at which each machine was connected to each node.
     connected_at: BTreeMap<(MachineId, u64), Duration>,
-    /// The share of its looks at which the autopilot gets false reports about the machines.
+    /// Probability that a poll of the autopilot receives false gossip.
     pub(super) lies: f64,
-    /// The addresses of machines whose node is about to learn of its removal.
+    /// The address indexes of machines whose node sees its removal at the next poll.
     pub(super) told: BTreeSet<usize>,
     pub(super) steps: Vec<Step>,
 }
@@ -56,7 +56,7 @@ impl Log {
         self.voters().filter(|voter| nodes.contains(voter)).count() * 2 > self.voters().count()
     }
 
-    /// The cluster begins with what a machine has learned of the vote; and a node's disk is recorded once the leader finds it.
+    /// Initializes the membership from the first bootstrap decision, and records the store of a node that the leader can reach.
     fn meet(&mut self, now: Duration, process: &Process, hint: Option<&String>) {
         let state = process.agent.state();
         let Some(initial) = &state.initial else { return };
@@ -81,14 +81,14 @@ impl Log {
 }
 
 impl Network {
-    /// The members that run on the side of this machine, and where.
+    /// Returns the address index and node ID of each running member on the same side of the partition as the machine `at`.
     fn beside(&self, at: usize) -> impl Iterator<Item = (usize, u64)> {
         let side = self.processes[&at].side;
         let members = self.processes.iter().filter(move |(_, it)| it.side == side && self.log.is_member(it));
         members.map(|(at, process)| (*at, process.node().unwrap()))
     }
 
-    /// The members that this machine finds, at the address that the log has or by a hint, and where.
+    /// Returns the node ID and address of each member that the machine `at` reaches, at the membership's address or through a hint.
     fn found(&self, at: usize) -> impl Iterator<Item = (u64, String)> {
         let all = self.beside(at).map(|(there, node)| (there, node, endpoint(there).to_string()));
         let is_found = move |(there, node, address): &(usize, u64, String)| {
@@ -103,7 +103,7 @@ impl Network {
         self.found(at).map(|(node, _)| node).collect()
     }
 
-    /// A leader records where the members answer, unless two would have one address.
+    /// Records the addresses at which `leader` reaches the members, unless 2 members would share an address.
     fn record_addresses(&mut self, leader: usize) {
         let mut found: BTreeMap<u64, String> = self.found(leader).collect();
         while let Some(blocked) = found.iter().find_map(|(node, address)| {
@@ -118,7 +118,7 @@ impl Network {
             .for_each(|(node, address)| self.log.members.get_mut(&node).unwrap().address = address);
     }
 
-    /// A voter leads for as long as a majority is connected to it.
+    /// Returns the leader, electing a new leader if necessary. A voter stays leader while it is connected to a majority.
     fn elect(&mut self) -> Option<usize> {
         let may_lead = |at: &usize| {
             self.processes
@@ -136,7 +136,7 @@ impl Network {
         self.elect().filter(|leader| self.processes[leader].side == self.processes[&at].side)
     }
 
-    /// What the autopilot's task does at each of its looks.
+    /// Simulates a poll of the autopilot task on the machine `at`.
     pub(super) fn look(&mut self, at: usize) {
         self.processes.get_mut(&at).unwrap().looks_at = self.now + LOOK_EVERY;
         let (process, leader) =
@@ -157,7 +157,7 @@ impl Network {
         let presence =
             process.presence.observe(process.clock(self.now), is_told, leader.is_some() && is_member);
         process.agent.set_presence(presence);
-        // A node that has lost its majority may not know that yet. What it decides is checked, too.
+        // A leader may not have noticed the loss of its majority yet, so check the steps of every member.
         if let Some((step, _)) = process.autopilot.next_step().filter(|_| is_member) {
             self.check(at, &step);
             if leader == Some(at) {
@@ -209,7 +209,7 @@ impl Network {
         }
     }
 
-    /// The laws of the autopilot.
+    /// Asserts the safety properties of an autopilot step.
     fn check(&self, at: usize, step: &Step) {
         let connected = self.connected(at);
         if let Step::Replace { dead: NodeId(dead), .. } | Step::Remove { dead: NodeId(dead) } = step {
@@ -246,7 +246,7 @@ impl Network {
         self.log.steps.push(step);
     }
 
-    /// Whether every machine that runs is a member at its address, no other one is, and as many vote as are wanted.
+    /// Returns true if the members are exactly the running machines, at their current addresses, with the target number of voters.
     pub(super) fn is_whole(&self) -> bool {
         let Some(at) = self.processes.keys().next() else { return false };
         let is_there = |(at, node): (usize, u64)| self.log.members[&node].address == endpoint(at).to_string();

@@ -1,4 +1,4 @@
-//! Whole machines: simulated ones, and real nodes beside gossip that lies.
+//! Tests of whole machines: simulated machines, and real nodes with false gossip.
 
 mod lies;
 mod log;

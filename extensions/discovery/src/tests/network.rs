@@ -1,4 +1,4 @@
-//! [`Network`]: simulated machines, whose datagrams are lost, late, doubled and cut off, and whose clocks drift.
+//! [`Network`]: a simulation of machines with packet loss, delay, duplication, partitions and clock drift.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,30 +16,30 @@ use crate::state_file::State;
 use crate::tests::log::Log;
 
 const LOSS: f64 = 0.1;
-/// Clocks run faster or slower than real time by up to this share.
+/// Maximum clock drift, as a fraction of real time.
 pub(super) const DRIFT: f64 = 0.02;
 const SEEDS: usize = 3;
 const VOTERS_MAX: usize = 7;
 
-/// A machine that runs.
+/// A running machine.
 pub(super) struct Process {
     pub(super) agent: Agent,
     pub(super) autopilot: Autopilot,
     pub(super) presence: PresenceTracker,
-    /// Where its node looks for members, besides their addresses in the log.
+    /// Addresses that the node dials in addition to the addresses in the membership.
     pub(super) hints: BTreeMap<u64, String>,
-    /// When its autopilot looks next, in real time.
+    /// Time of the autopilot's next poll, in simulation time.
     pub(super) looks_at: Duration,
-    /// Machines reach those on the same side.
+    /// The machine's side of a network partition.
     pub(super) side: bool,
     started: Duration,
     rate: f64,
-    /// When its agent wakes next, in real time.
+    /// Time of the agent's next timer, in simulation time.
     wakes_at: Duration,
 }
 
 impl Process {
-    /// What its monotonic clock shows.
+    /// Converts simulation time to the machine's monotonic clock.
     pub(super) fn clock(&self, now: Duration) -> Duration {
         now.saturating_sub(self.started).mul_f64(self.rate)
     }
@@ -52,12 +52,12 @@ impl Process {
 pub(super) struct Network {
     pub(super) rng: StdRng,
     pub(super) now: Duration,
-    /// By the number of their address. The first addresses are the seeds.
+    /// The running machines, by address index. The first addresses are the seeds.
     pub(super) processes: BTreeMap<usize, Process>,
     pub(super) log: Log,
     pub(super) policy: Policy,
     pub(super) delay_max: Duration,
-    /// Every datagram that has arrived, if they are to be kept.
+    /// All delivered datagrams, if recording is enabled.
     pub(super) traffic: Option<Vec<Datagram>>,
     expected: usize,
     sent: BTreeMap<(Duration, u64), (usize, usize, Datagram)>,
@@ -84,7 +84,7 @@ impl Network {
         }
     }
 
-    /// Starts a machine with what it has saved, or a new one.
+    /// Starts a machine at the address index `at`, from a saved state or as a new machine.
     pub(super) fn start(&mut self, at: usize, state: Option<State>) {
         let state =
             state.unwrap_or_else(|| State { machine: MachineId(self.rng.random()), ..State::default() });
@@ -109,7 +109,7 @@ impl Network {
         assert!(self.processes.insert(at, process).is_none(), "two machines at one address");
     }
 
-    /// Kills a machine, and returns what it has saved.
+    /// Kills a machine, and returns its saved state.
     pub(super) fn kill(&mut self, at: usize) -> State {
         self.processes.remove(&at).unwrap().agent.state().clone()
     }
@@ -118,7 +118,7 @@ impl Network {
         self.run_until(time, |_| false);
     }
 
-    /// Runs until this is so, and returns how long that took.
+    /// Runs until `condition` holds, and returns the elapsed time. Returns `None` after `time_max`.
     pub(super) fn run_until(
         &mut self,
         time_max: Duration,

@@ -1,4 +1,4 @@
-//! Datagrams that are damaged before they are sealed, as only a faulty machine sends them: none makes another machine panic.
+//! Fuzz test with datagrams that are corrupted before encryption, as by a faulty machine. No datagram may cause a panic.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use crate::datagram::Datagram;
 use crate::tests::network::{Network, endpoint};
 
-/// `QUORATE_FUZZ_ROUNDS` asks for more.
+/// `QUORATE_FUZZ_ROUNDS` sets the number of rounds.
 #[test]
 fn no_datagram_makes_a_machine_panic() {
     let rounds = std::env::var("QUORATE_FUZZ_ROUNDS").map_or(40, |rounds| rounds.parse().unwrap());
@@ -17,7 +17,7 @@ fn no_datagram_makes_a_machine_panic() {
         network.traffic = Some(Vec::new());
         (0..4).for_each(|at| network.start(at, None));
         network.run(Duration::from_secs(2));
-        // One that has a place, and one that has none yet.
+        // The targets are machine 0, which has an assignment, and machine 4, which has none.
         network.start(4, None);
         let Network { mut rng, mut processes, traffic: Some(traffic), now, .. } = network else {
             unreachable!()
@@ -29,7 +29,7 @@ fn no_datagram_makes_a_machine_panic() {
                 0 => bytes[at] = rng.random(),
                 1 => bytes[at] ^= 1 << rng.random_range(0..8),
                 2 => bytes.truncate(at),
-                // The largest number there is, in place of a small one.
+                // Replace a byte with the varint of `u64::MAX`.
                 _ => drop(bytes.splice(at..=at, [0xff; 9].into_iter().chain([1]))),
             }
             let Ok(datagram) = postcard::from_bytes::<Datagram>(&bytes) else { continue };

@@ -1,4 +1,4 @@
-//! What simulated machines must do. One datagram in ten is lost in all of these tests.
+//! Simulation tests of bootstrap, failure detection and the autopilot. All tests run at 10 % packet loss.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -23,7 +23,7 @@ fn is_any_suspected(network: &Network) -> bool {
     network.processes.values().any(|process| process.agent.gossip().suspects().next().is_some())
 }
 
-/// A cluster of so many machines, all of which know each other.
+/// Returns a converged cluster of `machines` machines.
 fn formed(seed: u64, (machines, expected): (usize, usize), replace_after: Option<Duration>) -> Network {
     let mut network = Network::new(seed, expected, replace_after);
     (0..machines).for_each(|at| network.start(at, None));
@@ -32,7 +32,7 @@ fn formed(seed: u64, (machines, expected): (usize, usize), replace_after: Option
     network
 }
 
-/// The value of an environment variable that makes a test longer.
+/// Returns the value of the environment variable `name`, or `default`.
 fn effort(name: &str, usual: u64) -> u64 {
     std::env::var(name).map_or(usual, |value| value.parse().unwrap())
 }
@@ -45,7 +45,7 @@ fn machines_that_start_in_any_order_form_one_cluster_within_five_seconds_of_the_
             let mut order: Vec<usize> = (0..machines).collect();
             order.shuffle(&mut network.rng);
             for at in order {
-                // Some start at once, and some one after the other.
+                // Vary the starts from nearly simultaneous to widely spread.
                 let pause_ms = network.rng.random_range(0..[100, 4000, 40_000][seed as usize % 3]);
                 network.run(Duration::from_millis(pause_ms / machines as u64));
                 assert!(network.log.members.is_empty(), "a cluster has begun before all are there");
@@ -173,7 +173,7 @@ fn a_machine_that_was_removed_while_it_ran_stays_out_and_is_not_suspected() {
     }
 }
 
-/// One fault: a machine is killed, returns anywhere with or without its data, or the network is cut or healed.
+/// Injects a random fault: kills a machine, starts a machine at any address with or without its data, or partitions or heals the network.
 fn strike(network: &mut Network, dead: &mut Vec<State>) {
     let at = network.rng.random_range(0..8);
     match (network.rng.random_range(0..6), network.processes.contains_key(&at)) {
@@ -186,7 +186,7 @@ fn strike(network: &mut Network, dead: &mut Vec<State>) {
     }
 }
 
-/// `QUORATE_SEEDS` asks for more.
+/// `QUORATE_SEEDS` sets the number of seeds.
 #[test]
 fn the_autopilot_keeps_its_laws_under_faults_and_lies_and_mends_the_cluster() {
     let mut kinds = Vec::new();
@@ -202,7 +202,7 @@ fn the_autopilot_keeps_its_laws_under_faults_and_lies_and_mends_the_cluster() {
             network.run(pause);
             assert!(network.log.voters().count() * 2 > network.policy.voters, "too few voters are left");
         }
-        // All machines return, at new addresses; and one runs at a seed.
+        // Recovery phase: all killed machines return at new addresses, and at least 1 machine runs at a seed.
         (network.log.lies, network.delay_max) = (0.0, SECOND / 100);
         network.processes.values_mut().for_each(|process| process.side = false);
         (8..).zip(dead).for_each(|(at, state)| network.start(at, Some(state)));

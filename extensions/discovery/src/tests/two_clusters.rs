@@ -1,4 +1,4 @@
-//! A machine without a place that hears of two clusters with one name.
+//! Test of an unassigned machine that receives gossip from 2 clusters with the same name.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::state_file::State;
 use crate::tests::network::endpoint;
 use crate::version_vector::Version;
 
-/// Node 1 of the cluster with this number.
+/// Returns the record of node 1 of `cluster`.
 fn member(cluster: u64) -> Record {
     let endpoint = endpoint(cluster as usize);
     Record {

@@ -1,4 +1,4 @@
-//! The laws of leases.
+//! Tests of lease expiry, renewal and the lease clock.
 
 use super::*;
 
@@ -16,7 +16,7 @@ fn renew(log: &mut Log, lease: LeaseId) -> u64 {
     }
 }
 
-/// Returns the clock of leases, if any are left.
+/// Applies `Command::Elapsed`, and returns the lease clock if any lease is left.
 fn elapse(log: &mut Log, since_ms: u64, waited_ms: u64) -> Option<u64> {
     log.apply(Command::Elapsed { since_ms, waited_ms }).unwrap();
     log.store.lease_clock().map(|clock| clock.now_ms)
@@ -30,7 +30,7 @@ fn a_lease_ends_with_its_keys_in_one_revision_and_never_early() {
     log.transact(Transaction::new().then(put("a")).then(put("b")).then(put("c")));
     log.put("b", "without a lease");
     assert_eq!(log.store.lease(lease).unwrap().left_seconds, 10);
-    log.wait(11_000); // as time runs at its fastest
+    log.wait(11_000); // the TTL plus 10 % clock drift
     assert_eq!(log.store.lease(lease).unwrap().keys, ["a", "c"]);
     log.wait(1_500);
     assert_eq!((log.store.lease(lease), renew(&mut log, lease)), (None, 0));

@@ -1,4 +1,4 @@
-//! The store beside a naive model, and the laws of leases.
+//! Unit tests of the store: revisions, transactions, compaction and snapshots.
 
 mod leases;
 mod model;
@@ -12,7 +12,7 @@ use crate::{
     TransactionAnswer,
 };
 
-/// Applies commands one after the other, each in an entry of its own.
+/// A store that applies commands sequentially, each as its own log entry.
 #[derive(Default)]
 struct Log {
     store: Store,
@@ -27,7 +27,7 @@ impl Log {
         self.store.apply(at, command)
     }
 
-    /// Time passes as on a cluster that does nothing else.
+    /// Advances log time by `millis`, with a `Command::Tick` every 500 ms, as on an idle cluster.
     fn wait(&mut self, millis: u64) {
         for _ in 0..millis / 500 {
             self.time.0 += 500;

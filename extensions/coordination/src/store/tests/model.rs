@@ -1,4 +1,4 @@
-//! The store beside a naive model that keeps a whole copy of the keys for each revision.
+//! Property test that compares the store with a naive model, which keeps a full copy of the keys for each revision.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
