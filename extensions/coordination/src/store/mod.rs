@@ -1,6 +1,5 @@
 //! [`Store`]: the replicated state machine.
 
-mod draft;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod leases;
@@ -8,6 +7,7 @@ mod plan;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod write_txn;
 
 use std::io::Read;
 
@@ -17,10 +17,10 @@ use crate::command::{Answer, Command, Done};
 use crate::contents::Contents;
 use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
-use crate::store::draft::Draft;
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 use crate::store::plan::Plan;
 pub use crate::store::snapshot::StoreSnapshot;
+use crate::store::write_txn::Draft;
 use crate::transaction::{Transaction, TransactionAnswer};
 use crate::watch::Watches;
 

@@ -8,7 +8,7 @@ use consensus_api::Engine;
 use paxos::Paxos;
 use quorate::Raft;
 
-use super::laws::{self, Law};
+use super::properties::{self, Law};
 use super::service::Service;
 use super::{LOG_TIME_JUMPS, SEEDS_MAX, options, run_of};
 use crate::mutation;
@@ -16,27 +16,27 @@ use crate::mutation;
 /// Rows of a property, the name of a seeded bug that violates it, and a description of the bug.
 #[rustfmt::skip] // a table
 const BUGS: &[(Law, &str, &str)] = &[
-    (laws::ANSWERS, "store/conditions-ignored", "a transaction succeeds whatever its conditions say"),
-    (laws::STATES, "store/snapshot-detaches-keys", "after a restore, leases have no keys"),
-    (laws::READS, "store/snapshot-of-the-newest-keys", "a snapshot begins its history with the newest keys"),
-    (laws::REAL_TIME, "store/revision-before-the-change", "a transaction answers with the revision before its own"),
-    (laws::FILTER, "watch/whole-revision-shown", "a watch gets the changes of other keys in the same revision"),
-    (laws::ORDERED, "watch/newest-first", "the queue of a watch is a stack"),
-    (laws::UNIQUE, "watch/history-read-twice", "a watch that is behind reads its last revision again"),
-    (laws::ATOMIC, "watch/revision-cut-short", "a watch gets two changes at most"),
-    (laws::RELIABLE, "watch/full-queue-dropped", "a slow watch loses what waited for it"),
-    (laws::RELIABLE, "watch/snapshot-skipped", "a watch goes on behind a snapshot, without the changes in it"),
-    (laws::RELIABLE, "watch/compaction-unnoticed", "a watch goes on behind a compaction, and is not refused"),
-    (laws::RESUMABLE, "watch/begins-at-once", "a watch from a later revision gets earlier ones"),
-    (laws::BOOKMARKABLE, "watch/progress-overtakes", "progress is announced while changes wait in the queue"),
-    (laws::PREVIOUS, "store/snapshot-without-previous", "after a restore, puts in the history look like creations"),
-    (laws::COMPACTED, "watch/refused-at-the-compaction", "a watch from the oldest revision left is refused"),
-    (laws::WOKEN, "watch/nobody-woken", "a change is queued, and the watcher sleeps on"),
-    (laws::NOT_EARLY, "lease/renewal-not-counted", "a renewal is answered, and the lease ends as before"),
-    (laws::NOT_EARLY, "lease/no-slack", "a wait that began before the renewal shortens the lease"),
-    (laws::NOT_EARLY, "lease/log-time-counts", "jumps of log time move the clock of leases"),
-    (laws::LOST_FIRST, "lease/counted-from-the-answer", "a holder counts from the answer to its renewal"),
-    (laws::ENDS, "lease/wait-begins-at-each-look", "no member ever finds that time has passed"),
+    (properties::ANSWERS, "store/conditions-ignored", "a transaction succeeds whatever its conditions say"),
+    (properties::STATES, "store/snapshot-detaches-keys", "after a restore, leases have no keys"),
+    (properties::READS, "store/snapshot-of-the-newest-keys", "a snapshot begins its history with the newest keys"),
+    (properties::REAL_TIME, "store/revision-before-the-change", "a transaction answers with the revision before its own"),
+    (properties::FILTER, "watch/whole-revision-shown", "a watch gets the changes of other keys in the same revision"),
+    (properties::ORDERED, "watch/newest-first", "the queue of a watch is a stack"),
+    (properties::UNIQUE, "watch/history-read-twice", "a watch that is behind reads its last revision again"),
+    (properties::ATOMIC, "watch/revision-cut-short", "a watch gets two changes at most"),
+    (properties::RELIABLE, "watch/full-queue-dropped", "a slow watch loses what waited for it"),
+    (properties::RELIABLE, "watch/snapshot-skipped", "a watch goes on behind a snapshot, without the changes in it"),
+    (properties::RELIABLE, "watch/compaction-unnoticed", "a watch goes on behind a compaction, and is not refused"),
+    (properties::RESUMABLE, "watch/begins-at-once", "a watch from a later revision gets earlier ones"),
+    (properties::BOOKMARKABLE, "watch/progress-overtakes", "progress is announced while changes wait in the queue"),
+    (properties::PREVIOUS, "store/snapshot-without-previous", "after a restore, puts in the history look like creations"),
+    (properties::COMPACTED, "watch/refused-at-the-compaction", "a watch from the oldest revision left is refused"),
+    (properties::WOKEN, "watch/nobody-woken", "a change is queued, and the watcher sleeps on"),
+    (properties::NOT_EARLY, "lease/renewal-not-counted", "a renewal is answered, and the lease ends as before"),
+    (properties::NOT_EARLY, "lease/no-slack", "a wait that began before the renewal shortens the lease"),
+    (properties::NOT_EARLY, "lease/log-time-counts", "jumps of log time move the clock of leases"),
+    (properties::LOST_FIRST, "lease/counted-from-the-answer", "a holder counts from the answer to its renewal"),
+    (properties::ENDS, "lease/wait-begins-at-each-look", "no member ever finds that time has passed"),
 ];
 
 /// Returns the first seed for which `property`, checked alone, detects `bug`.
@@ -69,7 +69,7 @@ fn each_law_alone_catches_its_seeded_bugs() {
 
 #[test]
 fn each_law_has_a_bug_and_each_bug_of_the_code_is_listed() {
-    assert_eq!(BUGS.iter().map(|row| row.0).collect::<BTreeSet<_>>(), laws::ALL.into());
+    assert_eq!(BUGS.iter().map(|row| row.0).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
     bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
     assert_eq!(in_code, BUGS.iter().map(|row| row.1.to_owned()).collect());

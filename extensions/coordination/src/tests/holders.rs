@@ -8,7 +8,7 @@ use std::time::Duration;
 use consensus_api::Time;
 use testkit::Random;
 
-use super::laws::{Findings, LOST_FIRST, NOT_EARLY};
+use super::properties::{Findings, LOST_FIRST, NOT_EARLY};
 use crate::lease::{RENEWALS, held_until};
 use crate::{Answer, Command, Done, LeaseId};
 

@@ -7,9 +7,9 @@ mod bugs;
 #[path = "../../../../tests/simulation/files.rs"]
 mod files;
 mod holders;
-mod laws;
 pub(crate) mod model;
 mod order;
+mod properties;
 mod requests;
 mod service;
 mod watchers;

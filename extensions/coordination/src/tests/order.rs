@@ -5,8 +5,8 @@
 
 use consensus_api::NodeId;
 
-use super::laws::{ANSWERS, Findings, READS, STATES};
 use super::model::Model;
+use super::properties::{ANSWERS, Findings, READS, STATES};
 use crate::store::leases::TTL_SECONDS_MIN;
 use crate::{Answer, Command, Done, KeyRange, LeaseId, RangeQuery, Refusal, Revision, Store};
 

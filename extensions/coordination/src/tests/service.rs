@@ -10,8 +10,8 @@ use testkit::Random;
 use testkit::simulator::{Turn, Violation, Workload};
 
 use super::holders::Holders;
-use super::laws::{ENDS, Findings, Law, REAL_TIME};
 use super::order::{Order, Replica};
+use super::properties::{ENDS, Findings, Law, REAL_TIME};
 use super::requests;
 use super::watchers::Watcher;
 use crate::coordination::HERE;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use consensus_api::{NodeId, Time};
 use testkit::Random;
 
-use super::laws::{
-    ATOMIC, BOOKMARKABLE, COMPACTED, FILTER, Findings, ORDERED, PREVIOUS, RELIABLE, RESUMABLE, UNIQUE, WOKEN,
-};
 use super::model::Model;
 use super::order::{Order, Replica};
+use super::properties::{
+    ATOMIC, BOOKMARKABLE, COMPACTED, FILTER, Findings, ORDERED, PREVIOUS, RELIABLE, RESUMABLE, UNIQUE, WOKEN,
+};
 use super::requests;
-use crate::watch::hub::WAITING_MAX;
+use crate::watch::dispatcher::WAITING_MAX;
 use crate::{Changes, Event, KeyRange, Refusal, Revision, Watch};
 
 /// A waker that records whether the watcher's task was woken.

@@ -1,7 +1,7 @@
 //! [`Watches`]: change notifications. *Patterns of Distributed Systems*, "State Watch".
 
-pub(crate) mod hub;
-mod interests;
+pub(crate) mod dispatcher;
+mod index;
 #[cfg(test)]
 mod tests;
 
@@ -15,8 +15,8 @@ use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
-use crate::watch::hub::{Changed, Hub, Inbox, lock};
-use crate::watch::interests::WatchId;
+use crate::watch::dispatcher::{Changed, Hub, Inbox, lock};
+use crate::watch::index::WatchId;
 
 /// Maximum number of matching revisions that a watch reads from the history per batch.
 const READ_MAX: usize = if cfg!(test) { 2 } else { 1000 };

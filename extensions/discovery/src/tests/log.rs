@@ -12,7 +12,7 @@ use crate::autopilot::{Admission, Member, Step};
 use crate::bootstrap::InitialMembers;
 use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::machine::MachineId;
-use crate::tests::lies::lie;
+use crate::tests::false_gossip::lie;
 use crate::tests::network::{DRIFT, Network, Process, endpoint};
 
 /// Time that a new learner takes to catch up.

@@ -1,8 +1,8 @@
 //! Tests of whole machines: simulated machines, and real nodes with false gossip.
 
-mod lies;
+mod false_gossip;
+mod fuzz;
 mod log;
 mod network;
-mod noise;
 mod simulated;
 mod two_clusters;

@@ -12,7 +12,7 @@ use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::revision::Revision;
-use crate::watch::interests::{Interests, WatchId};
+use crate::watch::index::{Interests, WatchId};
 
 /// A revision with its events.
 pub(super) type Changed = (Revision, Arc<[Event]>);
