@@ -12,7 +12,7 @@ impl Report {
     fn write(&self, token: u64, text: &str) -> Result<(), String> {
         let mut report = self.0.lock().map_err(|error| error.to_string())?;
         if token < report.0 {
-            return Err(format!("token {token} is over, {} has written", report.0));
+            return Err(format!("token {token} is stale, the highest token is {}", report.0));
         }
         *report = (token, text.to_owned());
         Ok(())

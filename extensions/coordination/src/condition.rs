@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_key_has_zeros_and_no_value() {
+    fn missing_key_compares_as_zero_and_fails_value_comparisons() {
         let holds = |relation, property| Condition::new("a", relation, property).holds_for(None);
         assert!(holds(Relation::Equal, Property::Version(0)) && holds(Relation::Equal, Property::Lease(0)));
         assert!(holds(Relation::Less, Property::ModRevision(1)));

@@ -243,7 +243,7 @@ impl Contents {
 
     /// Returns the number of entries in `replaced`.
     #[cfg(test)]
-    pub(crate) fn kept_changes(&self) -> usize {
+    pub(crate) fn replaced_count(&self) -> usize {
         self.replaced.len()
     }
 
@@ -276,21 +276,21 @@ impl Contents {
             let ((value, lease), key) = (content(None), key.clone());
             let now = KeyValue { key, value, create_revision: mod_revision, mod_revision, version: 1, lease };
             let now = Arc::new(now);
-            self.place(now.clone());
+            self.insert_verbatim(now.clone());
             return Event { now, before: None, is_delete: false };
         };
         // All versions share the key's buffer, so a search among them hits the CPU cache.
         let ((value, lease), key) = (content(Some(held)), held.key.clone());
         let now = Arc::new(KeyValue { key, value, mod_revision, version: held.version + 1, lease, ..**held });
         let before = std::mem::replace(held, now.clone());
-        self.count(&now);
-        self.uncount(&before);
+        self.add_to_totals(&now);
+        self.remove_from_totals(&before);
         Event { now, before: Some(before), is_delete: false }
     }
 
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Event> {
         let before = self.keys.remove(key)?;
-        self.uncount(&before);
+        self.remove_from_totals(&before);
         let mod_revision = self.revision.next();
         let now = Arc::new(KeyValue { key: before.key.clone(), mod_revision, ..KeyValue::default() });
         Some(Event { now, before: Some(before), is_delete: true })
@@ -338,26 +338,26 @@ impl Contents {
             left -= now - self.reclaimed;
             self.reclaimed = now;
             if now == events.len() {
-                self.history.forget_oldest();
+                self.history.pop_oldest();
                 self.reclaimed = 0;
             }
         }
     }
 
     /// Inserts `pair` unchanged and without an event, for restores and imports.
-    pub(crate) fn place(&mut self, pair: Arc<KeyValue>) {
-        self.count(&pair);
+    pub(crate) fn insert_verbatim(&mut self, pair: Arc<KeyValue>) {
+        self.add_to_totals(&pair);
         if let Some(before) = self.keys.insert(pair.key.clone(), pair) {
-            self.uncount(&before);
+            self.remove_from_totals(&before);
         }
     }
 
-    fn count(&mut self, new: &KeyValue) {
+    fn add_to_totals(&mut self, new: &KeyValue) {
         self.live_bytes += new.bytes();
         self.digest = self.digest.wrapping_add(new.digest());
     }
 
-    fn uncount(&mut self, gone: &KeyValue) {
+    fn remove_from_totals(&mut self, gone: &KeyValue) {
         self.live_bytes -= gone.bytes();
         self.digest = self.digest.wrapping_sub(gone.digest());
     }

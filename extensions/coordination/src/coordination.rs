@@ -11,7 +11,7 @@ use node::{Node, ReadLevel};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use crate::timekeeping::{HISTORY_KEPT, keep_history, keep_time};
+use crate::timekeeping::{HISTORY_RETENTION, compact_periodically, keep_time};
 use crate::{
     Command, Contents, Delete, Done, Error, KeyRange, KeyValue, Leadership, Lease, Lock, Observer,
     OperationAnswer, Put, RangeAnswer, RangeQuery, Revision, Store, Subscription, Transaction,
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// TTL of the lease that [`Coordination::lock`] and [`Coordination::elect`] create.
-const HELD: Duration = Duration::from_secs(10);
+const DEFAULT_LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// A handle to the store on a running node. Works with any engine, on leaders and followers. Cloning is cheap.
 ///
@@ -49,12 +49,12 @@ pub struct Coordination {
 struct Shared {
     node: Node<Store>,
     runtime: Handle,
-    upkeep: JoinHandle<()>,
+    background_task: JoinHandle<()>,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.upkeep.abort();
+        self.background_task.abort();
     }
 }
 
@@ -66,10 +66,12 @@ impl Coordination {
     pub fn new<D>(node: Node<Store, D>) -> Result<Self, Error> {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let node = node.of_any_engine();
-        let (clocks, history) = (keep_time(node.clone()), keep_history(node.clone(), HISTORY_KEPT));
-        let upkeep = join(clocks, history).map(drop);
-        let upkeep = runtime.spawn(node.supervise("the timer of leases and compaction", upkeep));
-        Ok(Self { shared: Arc::new(Shared { node, runtime, upkeep }) })
+        let (clocks, history) =
+            (keep_time(node.clone()), compact_periodically(node.clone(), HISTORY_RETENTION));
+        let background_task = join(clocks, history).map(drop);
+        let background_task =
+            runtime.spawn(node.supervise("the timer of leases and compaction", background_task));
+        Ok(Self { shared: Arc::new(Shared { node, runtime, background_task }) })
     }
 
     /// Returns the underlying node.
@@ -100,7 +102,7 @@ impl Coordination {
         let answer = self.transaction(Transaction::new().then(Delete::new(range))).await?;
         match answer.answers.first() {
             Some(OperationAnswer::Delete { count, .. }) => Ok(*count),
-            _ => Err(Error::foreign_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -108,7 +110,7 @@ impl Coordination {
     pub async fn transaction(&self, transaction: Transaction) -> Result<TransactionAnswer, Error> {
         match self.execute(Command::Transaction(transaction)).await? {
             Done::Transaction(answer) => Ok(answer),
-            _ => Err(Error::foreign_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -138,14 +140,14 @@ impl Coordination {
     ///
     /// `ttl` is rounded up to whole seconds, and to at least 2 s. A TTL of 10 s or more survives a leader change.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        Lease::take(self.clone(), ttl).await
+        Lease::grant(self.clone(), ttl).await
     }
 
     /// Acquires the lock `name`, waiting while another client holds it. Waiters are served in request order. Dropping the future leaves the queue.
     ///
     /// The lock's lease has a TTL of 10 s. Use [`Lease::lock`] to supply your own lease.
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {
-        self.lease(HELD).await?.lock(name).await
+        self.lease(DEFAULT_LOCK_TTL).await?.lock(name).await
     }
 
     /// Campaigns in the election `name`, and waits until elected. Candidates become leader in request order. Observers see `value` as the
@@ -153,13 +155,13 @@ impl Coordination {
     ///
     /// The leadership's lease has a TTL of 10 s. Use [`Lease::elect`] to supply your own lease.
     pub async fn elect(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        self.lease(HELD).await?.elect(name, value).await
+        self.lease(DEFAULT_LOCK_TTL).await?.elect(name, value).await
     }
 
     /// Observes the leader of the election `name`, starting with the current leader. Yields the value that the leader campaigned with or last
     /// proclaimed.
     pub fn observe_leader(&self, name: impl Into<Bytes>) -> Observer {
-        Observer::new(self.clone(), KeyRange::prefix(queue_of(&name.into())))
+        Observer::new(self.clone(), KeyRange::prefix(queue_prefix(&name.into())))
     }
 }
 
@@ -184,9 +186,9 @@ impl Coordination {
 }
 
 /// Read level for this member's applied state, without contacting other members.
-pub(crate) const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
+pub(crate) const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Returns the key prefix of the queue of a lock or an election, compatible with etcd's clients.
-pub(crate) fn queue_of(name: &[u8]) -> Bytes {
+pub(crate) fn queue_prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }

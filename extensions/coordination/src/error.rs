@@ -18,7 +18,7 @@ pub enum Error {
     Node(#[from] consensus_api::Error),
     /// The lock, leadership or queue position was lost, because its lease ended or its key was deleted. **The request was not applied.**
     #[error(
-        "{key} is no longer held: its lease has ended or its key was deleted; it did not happen, ask for it anew"
+        "{key} is no longer held: its lease has ended or its key was deleted; it did not happen, acquire it again"
     )]
     Lost {
         /// The queue key of the lock or leadership.
@@ -45,7 +45,9 @@ impl Error {
     }
 
     /// Returns the error for a response whose variant does not match the request.
-    pub(crate) const fn foreign_answer() -> Self {
-        Self::Node(consensus_api::Error::OutcomeUnknown { reason: "the store answered another request" })
+    pub(crate) const fn unexpected_response() -> Self {
+        Self::Node(consensus_api::Error::OutcomeUnknown {
+            reason: "the response of the store does not match the request",
+        })
     }
 }

@@ -28,13 +28,13 @@ impl History {
 
     /// Updates this history to equal `ahead`, a later state of the same history. Copies only the difference: after a clone, the next write
     /// to `ahead` would copy a whole chunk of revisions.
-    pub(crate) fn follow(&mut self, ahead: &Self) {
+    pub(crate) fn catch_up_to(&mut self, ahead: &Self) {
         if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end()) {
             return self.clone_from(ahead);
         }
         self.changes.extend(ahead.since(self.end()).map(|(_, events)| events.clone()));
         while self.oldest < ahead.oldest {
-            self.forget_oldest();
+            self.pop_oldest();
         }
     }
 
@@ -47,7 +47,7 @@ impl History {
         Some((self.oldest, self.changes.front()?))
     }
 
-    pub(crate) fn forget_oldest(&mut self) {
+    pub(crate) fn pop_oldest(&mut self) {
         self.changes.pop_front();
         self.oldest = self.oldest.next();
     }

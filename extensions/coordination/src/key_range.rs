@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_holds_exactly_the_keys_that_begin_with_it() {
+    fn prefix_range_contains_exactly_keys_with_prefix() {
         for (prefix, inside, outside) in [
             (&b"a"[..], &[&b"a"[..], b"a\0", b"a\xff\xff"][..], &[&b"b"[..], b"A", b""][..]),
             (b"a\xff", &[b"a\xff", b"a\xff\xff"], &[b"a", b"b", b"a\xfe"]),
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_that_ends_before_it_begins_is_empty() {
+    fn range_with_end_not_above_start_is_empty() {
         assert!(KeyRange::between("b", "b").is_empty() && KeyRange::between("b", "a").is_empty());
         assert!(!KeyRange::between("a", "b").is_empty() && !KeyRange::key("").is_empty());
     }

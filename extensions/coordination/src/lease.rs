@@ -14,17 +14,17 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use crate::coordination::HERE;
+use crate::coordination::LOCAL_READ;
 use crate::mutation::mutated;
-use crate::queue::Place;
+use crate::queue::QueueHead;
 use crate::{
     Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Store, Transaction,
 };
 
 /// Number of renewals that are sent per TTL.
-pub(crate) const RENEWALS: u32 = 3;
+pub(crate) const RENEWALS_PER_TTL: u32 = 3;
 /// Longest sleep between checks for expiry. tokio's timers may pause while the machine is suspended.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A lease that is renewed in the background until the last clone is dropped. See [`Coordination::lease`].
 ///
@@ -33,52 +33,53 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// may arrive late. Protect important writes with a [fencing token](Lock::fencing_token).
 #[derive(Clone, Debug)]
 pub struct Lease {
-    held: Arc<Held>,
+    inner: Arc<LeaseInner>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct LeaseInner {
     coordination: Coordination,
     id: LeaseId,
     clock: SystemClock,
     /// Local time until which the lease is certainly valid. [`Time::ZERO`] once the lease is lost.
     until: Arc<watch::Sender<Time>>,
-    renewing: JoinHandle<()>,
-    places: AtomicU64,
+    renewal_task: JoinHandle<()>,
+    queue_numbers: AtomicU64,
 }
 
 impl Lease {
-    pub(crate) async fn take(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
+    pub(crate) async fn grant(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
         let (clock, ttl_seconds) =
             (SystemClock::new(), ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)));
         // Until `MEASURE` is applied, the store would expire this lease by wall clocks.
-        while !coordination.node().read_at(HERE, Store::measures_time).await? {
+        while !coordination.node().read_at(LOCAL_READ, Store::uses_monotonic_time).await? {
             match coordination.execute(Command::MEASURE).await {
                 Err(error) if !error.may_have_happened() => return Err(error),
                 _ => {}
             }
         }
-        let (asked, granted) = loop {
-            let asked = clock.now();
+        let (sent_at, granted) = loop {
+            let sent_at = clock.now();
             match coordination.execute(Command::Grant { lease: None, ttl_seconds }).await {
                 // Retry. If the grant was applied, that lease expires unused.
                 Err(error) if error.may_have_happened() => {}
-                granted => break (asked, granted?),
+                granted => break (sent_at, granted?),
             }
         };
         let Done::Granted { lease: id, ttl_seconds, .. } = granted else {
-            return Err(Error::foreign_answer());
+            return Err(Error::unexpected_response());
         };
         let ttl = Duration::from_secs(ttl_seconds);
-        let until = Arc::new(watch::Sender::new(asked + ttl));
-        let renewing = coordination.spawn(renew(coordination.clone(), id, ttl, clock, until.clone()));
-        let held = Held { coordination, id, clock, until, renewing, places: AtomicU64::new(0) };
-        Ok(Self { held: Arc::new(held) })
+        let until = Arc::new(watch::Sender::new(sent_at + ttl));
+        let renewal_task = coordination.spawn(renew(coordination.clone(), id, ttl, clock, until.clone()));
+        let inner =
+            LeaseInner { coordination, id, clock, until, renewal_task, queue_numbers: AtomicU64::new(0) };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Returns the lease ID.
     pub fn id(&self) -> LeaseId {
-        self.held.id
+        self.inner.id
     }
 
     /// Puts a key attached to this lease, and returns the revision of the change.
@@ -89,17 +90,17 @@ impl Lease {
 
     /// Returns true if the lease may have ended, so that the holder must not rely on it.
     pub fn is_lost(&self) -> bool {
-        let until = self.held.until.borrow();
-        self.held.clock.now() >= *until
+        let until = self.inner.until.borrow();
+        self.inner.clock.now() >= *until
     }
 
     /// Waits until the lease is lost.
     pub async fn lost(&self) {
-        let mut changes = self.held.until.subscribe();
+        let mut changes = self.inner.until.subscribe();
         while !self.is_lost() {
-            let left = changes.borrow_and_update().since(self.held.clock.now());
+            let left = changes.borrow_and_update().since(self.inner.clock.now());
             select! {
-                () = sleep(left.min(LOOK_EVERY)) => {}
+                () = sleep(left.min(EXPIRY_CHECK_INTERVAL)) => {}
                 // The sender is not dropped before this lease.
                 _ = changes.changed() => {}
             }
@@ -108,40 +109,40 @@ impl Lease {
 
     /// Revokes the lease and deletes its keys. Dropping the last clone revokes the lease in the background.
     pub async fn revoke(self) -> Result<(), Error> {
-        self.held.renewing.abort();
-        self.held.until.send_replace(Time::ZERO);
+        self.inner.renewal_task.abort();
+        self.inner.until.send_replace(Time::ZERO);
         revoke(self.coordination(), self.id()).await
     }
 
     /// Acquires the lock `name` under this lease. See [`Coordination::lock`].
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {
-        Ok(Lock::new(Place::take(self, name.into(), Bytes::new()).await?))
+        Ok(Lock::new(QueueHead::acquire(self, name.into(), Bytes::new()).await?))
     }
 
     /// Campaigns in the election `name` under this lease. See [`Coordination::elect`].
     pub async fn elect(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        Ok(Leadership::new(Place::take(self, name.into(), value.into()).await?))
+        Ok(Leadership::new(QueueHead::acquire(self, name.into(), value.into()).await?))
     }
 
     /// Returns a closure that checks whether the lease is lost, without keeping the lease alive.
-    pub(crate) fn is_over(&self) -> impl Fn() -> bool + Send + use<> {
-        let (clock, until) = (self.held.clock, self.held.until.subscribe());
+    pub(crate) fn is_lost_check(&self) -> impl Fn() -> bool + Send + use<> {
+        let (clock, until) = (self.inner.clock, self.inner.until.subscribe());
         move || clock.now() >= *until.borrow()
     }
 
     pub(crate) fn coordination(&self) -> &Coordination {
-        &self.held.coordination
+        &self.inner.coordination
     }
 
     /// Returns a sequence number that makes each queue key of this lease unique.
-    pub(crate) fn next_place(&self) -> u64 {
-        self.held.places.fetch_add(1, Ordering::Relaxed)
+    pub(crate) fn next_queue_number(&self) -> u64 {
+        self.inner.queue_numbers.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-impl Drop for Held {
+impl Drop for LeaseInner {
     fn drop(&mut self) {
-        self.renewing.abort();
+        self.renewal_task.abort();
         if self.until.send_replace(Time::ZERO) > Time::ZERO {
             let (coordination, id) = (self.coordination.clone(), self.id);
             // If the revocation fails, the lease expires after its TTL.
@@ -159,11 +160,11 @@ async fn revoke(coordination: &Coordination, id: LeaseId) -> Result<(), Error> {
 
 /// Returns the holder's new deadline after the response to a renewal that was sent at `sent_at`, or [`Time::ZERO`] if the lease is lost.
 /// `until` is the previous deadline. `lasts` is the renewed TTL, or `None` if the store has ended the lease.
-pub(crate) fn held_until(until: Time, mut asked: Time, lasts: Option<Duration>, now: Time) -> Time {
+pub(crate) fn renewed_deadline(until: Time, mut sent_at: Time, lasts: Option<Duration>, now: Time) -> Time {
     if mutated("lease/counted-from-the-answer") {
-        asked = now;
+        sent_at = now;
     }
-    lasts.filter(|_| now < until).map_or(Time::ZERO, |lasts| until.max(asked + lasts))
+    lasts.filter(|_| now < until).map_or(Time::ZERO, |lasts| until.max(sent_at + lasts))
 }
 
 /// Renews the lease until it is lost.
@@ -174,7 +175,7 @@ async fn renew(
     clock: SystemClock,
     until: Arc<watch::Sender<Time>>,
 ) {
-    let mut due = interval(ttl / RENEWALS);
+    let mut due = interval(ttl / RENEWALS_PER_TTL);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     due.tick().await; // the first tick is immediate
     // Renewals overlap, because a renewal that is in flight while there is no leader can block for a long time.
@@ -182,14 +183,14 @@ async fn renew(
     loop {
         select! {
             _ = due.tick() => {
-                let (asked, renewal) = (clock.now(), coordination.execute(Command::Renew(vec![id])));
-                renewals.push(async move { (asked, renewal.await) });
+                let (sent_at, renewal) = (clock.now(), coordination.execute(Command::Renew(vec![id])));
+                renewals.push(async move { (sent_at, renewal.await) });
             }
-            Some((asked, answer)) = renewals.next() => {
-                let Ok(Done::Renewed { ttls_seconds, .. }) = answer else { continue };
+            Some((sent_at, response)) = renewals.next() => {
+                let Ok(Done::Renewed { ttls_seconds, .. }) = response else { continue };
                 let lasts = (ttls_seconds != [0]).then_some(ttl);
                 // Read the clock under the channel's lock, so that a lease that was observed as lost stays lost.
-                until.send_modify(|until| *until = held_until(*until, asked, lasts, clock.now()));
+                until.send_modify(|until| *until = renewed_deadline(*until, sent_at, lasts, clock.now()));
             }
         }
         if clock.now() >= *until.borrow() {

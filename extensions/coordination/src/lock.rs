@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::queue::Place;
+use crate::queue::QueueHead;
 use crate::{Condition, Error, Lease, Transaction, TransactionAnswer};
 
 /// A distributed lock, held until it is dropped or its lease is lost. See [`Coordination::lock`](crate::Coordination::lock).
@@ -10,11 +10,11 @@ use crate::{Condition, Error, Lease, Transaction, TransactionAnswer};
 /// A paused holder may keep acting after it has lost the lock. Guard writes to the store with [`transaction`](Self::transaction), and writes
 /// to other resources with the [fencing token](Self::fencing_token).
 #[derive(Debug)]
-pub struct Lock(Place);
+pub struct Lock(QueueHead);
 
 impl Lock {
-    pub(crate) const fn new(place: Place) -> Self {
-        Self(place)
+    pub(crate) const fn new(head: QueueHead) -> Self {
+        Self(head)
     }
 
     /// Returns the fencing token, which increases with each holder. Send the token with each request to the protected resource. The
@@ -48,7 +48,7 @@ impl Lock {
 
     /// Releases the lock, and returns once the next waiter can acquire it. Dropping the lock releases it in the background.
     pub async fn release(self) -> Result<(), Error> {
-        self.0.leave().await
+        self.0.release_key().await
     }
 }
 
@@ -57,11 +57,11 @@ impl Lock {
 ///
 /// As with a [`Lock`], a paused leader may keep acting after another candidate was elected.
 #[derive(Debug)]
-pub struct Leadership(Place);
+pub struct Leadership(QueueHead);
 
 impl Leadership {
-    pub(crate) const fn new(place: Place) -> Self {
-        Self(place)
+    pub(crate) const fn new(head: QueueHead) -> Self {
+        Self(head)
     }
 
     /// Returns the fencing token, which increases with each leader. See [`Lock::fencing_token`].
@@ -97,6 +97,6 @@ impl Leadership {
 
     /// Resigns, and returns once the next candidate can be elected. Dropping the leadership resigns in the background.
     pub async fn resign(self) -> Result<(), Error> {
-        self.0.leave().await
+        self.0.release_key().await
     }
 }

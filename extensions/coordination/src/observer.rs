@@ -2,7 +2,7 @@
 
 use node::ReadLevel;
 
-use crate::coordination::HERE;
+use crate::coordination::LOCAL_READ;
 use crate::{
     Contents, Coordination, Direction, Error, KeyRange, KeyValue, OrderBy, RangeQuery, Subscription,
 };
@@ -14,13 +14,13 @@ use crate::{
 pub struct Observer {
     coordination: Coordination,
     range: KeyRange,
-    has_begun: bool,
-    shown: Option<KeyValue>,
+    has_started: bool,
+    last_value: Option<KeyValue>,
 }
 
 impl Observer {
     pub(crate) const fn new(coordination: Coordination, range: KeyRange) -> Self {
-        Self { coordination, range, has_begun: false, shown: None }
+        Self { coordination, range, has_started: false, last_value: None }
     }
 
     /// Returns the current value on the first call, and waits for a new value on later calls. `None` means that there is no value. Cancel safe.
@@ -29,11 +29,11 @@ impl Observer {
     /// [`Error::Node`] if there is no leader during the first call, or if the node has stopped.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         loop {
-            let level = if self.has_begun { HERE } else { ReadLevel::Linearizable };
+            let level = if self.has_started { LOCAL_READ } else { ReadLevel::Linearizable };
             let (contents, watches) = self.coordination.applied(level).await?;
             let first = oldest(&contents, &self.range)?;
-            if !self.has_begun || self.shown != first {
-                (self.has_begun, self.shown) = (true, first.clone());
+            if !self.has_started || self.last_value != first {
+                (self.has_started, self.last_value) = (true, first.clone());
                 return Ok(first);
             }
             let watch = watches.watch(self.range.clone(), Some(contents.revision().next()));

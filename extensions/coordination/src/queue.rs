@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::coordination::{HERE, queue_of};
+use crate::coordination::{LOCAL_READ, queue_prefix};
 use crate::{
     Condition, Contents, Coordination, Direction, Error, KeyRange, Lease, LeaseId, OperationAnswer, OrderBy,
     Property, Put, RangeQuery, Relation, Revision, Subscription, Transaction, TransactionAnswer, Watches,
@@ -17,42 +17,48 @@ use crate::{
 
 /// Ownership of the first position in a queue. Dropping the value, or the future that waits for it, deletes the queue key.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct QueueHead {
     pub(crate) lease: Lease,
     key: Bytes,
     /// The create revision of the queue key, used as the fencing token.
     pub(crate) created: Revision,
     /// Dropping this sender makes `key_task` delete the queue key.
-    stays: oneshot::Sender<()>,
-    left: JoinHandle<Result<(), Error>>,
+    release: oneshot::Sender<()>,
+    key_task: JoinHandle<Result<(), Error>>,
 }
 
 /// Backoff before a failed delete is retried.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RUNTIME_GONE: Error =
-    Error::Node(NodeError::OutcomeUnknown { reason: "the runtime stops, and with it all that waits" });
+    Error::Node(NodeError::OutcomeUnknown { reason: "the tokio runtime is shutting down" });
 
-impl Place {
+impl QueueHead {
     /// Puts a key into the queue `name`, and waits until that key is the first.
-    pub(crate) async fn take(lease: &Lease, name: Bytes, value: Bytes) -> Result<Self, Error> {
-        let queue = queue_of(&name);
-        let own = format!("{}.{}", lease.id(), lease.next_place());
+    pub(crate) async fn acquire(lease: &Lease, name: Bytes, value: Bytes) -> Result<Self, Error> {
+        let queue = queue_prefix(&name);
+        let own = format!("{}.{}", lease.id(), lease.next_queue_number());
         let key = Bytes::from([&queue[..], own.as_bytes()].concat());
-        let (stays, leaves) = oneshot::channel();
-        let (entered, enters) = oneshot::channel();
+        let (release, released) = oneshot::channel();
+        let (created_sender, created_receiver) = oneshot::channel();
         let coordination = lease.coordination();
-        let put = Entry { key: key.clone(), value, lease: lease.id() };
-        let left = coordination.spawn(occupy(coordination.clone(), put, entered, leaves, lease.is_over()));
-        let created = enters.await.unwrap_or(Err(RUNTIME_GONE))?;
-        let place = Self { lease: lease.clone(), key, created, stays, left };
-        place.wait_for_turn(KeyRange::prefix(queue)).await?;
-        Ok(place)
+        let put = QueueKey { key: key.clone(), value, lease: lease.id() };
+        let key_task = coordination.spawn(own_key(
+            coordination.clone(),
+            put,
+            created_sender,
+            released,
+            lease.is_lost_check(),
+        ));
+        let created = created_receiver.await.unwrap_or(Err(RUNTIME_GONE))?;
+        let head = Self { lease: lease.clone(), key, created, release, key_task };
+        head.wait_until_first(KeyRange::prefix(queue)).await?;
+        Ok(head)
     }
 
     /// Waits until all earlier keys of the queue are deleted. Local reads suffice, because a new key never precedes an existing key.
-    async fn wait_for_turn(&self, queue: KeyRange) -> Result<(), Error> {
+    async fn wait_until_first(&self, queue: KeyRange) -> Result<(), Error> {
         loop {
-            let (contents, watches) = self.coordination().applied(HERE).await?;
+            let (contents, watches) = self.coordination().applied(LOCAL_READ).await?;
             if self.is_lost_in(&contents) {
                 return Err(self.lost_error());
             }
@@ -82,7 +88,7 @@ impl Place {
     /// Waits until the lease is lost, another client has deleted the key, or the node has stopped.
     pub(crate) async fn lost(&self) {
         let deleted = async {
-            while let Ok((contents, watches)) = self.coordination().applied(HERE).await
+            while let Ok((contents, watches)) = self.coordination().applied(LOCAL_READ).await
                 && !self.is_lost_in(&contents)
                 && until_deleted(self.coordination(), &watches, self.key.clone(), contents.revision())
                     .await
@@ -114,7 +120,7 @@ impl Place {
             Some(OperationAnswer::Transaction { succeeded, .. }) => {
                 Ok(TransactionAnswer { revision, succeeded, answers: answers.collect() })
             }
-            _ => Err(Error::foreign_answer()),
+            _ => Err(Error::unexpected_response()),
         }
     }
 
@@ -124,9 +130,9 @@ impl Place {
     }
 
     /// Deletes the queue key, and returns once the next waiter can proceed.
-    pub(crate) async fn leave(self) -> Result<(), Error> {
-        drop(self.stays);
-        self.left.await.unwrap_or(Err(RUNTIME_GONE))
+    pub(crate) async fn release_key(self) -> Result<(), Error> {
+        drop(self.release);
+        self.key_task.await.unwrap_or(Err(RUNTIME_GONE))
     }
 }
 
@@ -148,54 +154,54 @@ async fn until_deleted(
 }
 
 /// The key, value and lease that represent a waiter in the queue.
-struct Entry {
+struct QueueKey {
     key: Bytes,
     value: Bytes,
     lease: LeaseId,
 }
 
 /// Puts the queue key, and deletes it when `released` fires. A single task does both, so that early cancellation leaks no key.
-async fn occupy(
+async fn own_key(
     coordination: Coordination,
-    entry: Entry,
-    entered: oneshot::Sender<Result<Revision, Error>>,
-    leaves: oneshot::Receiver<()>,
-    is_over: impl Fn() -> bool,
+    entry: QueueKey,
+    created_sender: oneshot::Sender<Result<Revision, Error>>,
+    released: oneshot::Receiver<()>,
+    is_lost_check: impl Fn() -> bool,
 ) -> Result<(), Error> {
-    let created = entry.enter(&coordination).await;
-    let is_there = created.is_ok();
-    let _ = entered.send(created);
-    if !is_there {
+    let created = entry.put_if_missing(&coordination).await;
+    let exists = created.is_ok();
+    let _ = created_sender.send(created);
+    if !exists {
         return Ok(());
     }
-    let _ = leaves.await;
+    let _ = released.await;
     loop {
         match coordination.delete(entry.key.clone()).await {
             // Retry while the lease is alive, because the key would block other waiters.
-            Err(Error::Node(error)) if !is_over() && !matches!(error, NodeError::Stopped { .. }) => {
-                sleep(AGAIN_AFTER).await;
+            Err(Error::Node(error)) if !is_lost_check() && !matches!(error, NodeError::Stopped { .. }) => {
+                sleep(RETRY_BACKOFF).await;
             }
             deleted => return deleted.map(drop),
         }
     }
 }
 
-impl Entry {
+impl QueueKey {
     /// Puts the key, and returns its create revision. The key is unique, so a retry after an unknown outcome can detect an earlier success.
-    async fn enter(&self, coordination: &Coordination) -> Result<Revision, Error> {
+    async fn put_if_missing(&self, coordination: &Coordination) -> Result<Revision, Error> {
         let put = Put::new(self.key.clone(), self.value.clone()).lease(self.lease);
-        let enter = Transaction::new().when(Condition::missing(self.key.clone())).then(put);
-        let enter = enter.otherwise(RangeQuery::new(self.key.clone()));
+        let put_if_missing = Transaction::new().when(Condition::missing(self.key.clone())).then(put);
+        let put_if_missing = put_if_missing.otherwise(RangeQuery::new(self.key.clone()));
         loop {
-            let answer = match coordination.transaction(enter.clone()).await {
+            let response = match coordination.transaction(put_if_missing.clone()).await {
                 Err(error) if error.may_have_happened() => continue,
-                answer => answer?,
+                response => response?,
             };
-            return Ok(match answer.answers.first() {
+            return Ok(match response.answers.first() {
                 Some(OperationAnswer::Range(found)) => {
-                    found.pairs.first().map_or(answer.revision, |pair| pair.create_revision)
+                    found.pairs.first().map_or(response.revision, |pair| pair.create_revision)
                 }
-                _ => answer.revision,
+                _ => response.revision,
             });
         }
     }

@@ -37,7 +37,7 @@ impl Subscription {
             changes = poll_fn(|cx| self.watch.poll_next(cx)) => Ok(changes?),
             ended = status.wait_for(|status| status.stopped.is_some()) => {
                 let cause = ended.ok().and_then(|status| status.stopped.clone());
-                Err(NodeError::Stopped { cause: cause.unwrap_or_else(|| Arc::from("it is gone")) }.into())
+                Err(NodeError::Stopped { cause: cause.unwrap_or_else(|| Arc::from("the node was dropped")) }.into())
             }
         }
     }

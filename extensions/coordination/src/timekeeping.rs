@@ -10,9 +10,9 @@ use crate::mutation::mutated;
 use crate::{Command, LeaseClock, Store};
 
 /// Minimum time for which history is retained.
-pub(crate) const HISTORY_KEPT: Duration = Duration::from_secs(5 * 60);
+pub(crate) const HISTORY_RETENTION: Duration = Duration::from_secs(5 * 60);
 /// Read level for this member's applied state, without contacting other members.
-const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
+const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Advances the lease clock until the node stops. [`Coordination`](crate::Coordination) runs this task for its node. Without `Coordination`,
 /// **at least 1 node must run it**, and preferably every node. Otherwise leases do not expire on time.
@@ -30,7 +30,7 @@ const HERE: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
     let (mut ticker, start) = (Ticker::default(), Instant::now());
     while node.status().stopped.is_none() {
-        let clock = node.read_at(HERE, Store::lease_clock).await.unwrap_or_default();
+        let clock = node.read_at(LOCAL_READ, Store::lease_clock).await.unwrap_or_default();
         let leads = node.known_leader() == Some(node.id());
         match ticker.look(clock, start.elapsed(), leads) {
             // A failure means that there is no leader, and the lease clock must then stand still.
@@ -72,12 +72,12 @@ impl Ticker {
 }
 
 /// Compacts the history periodically, retaining between 1 and 2 times `kept` of changes.
-pub(crate) async fn keep_history<D: 'static>(node: Node<Store, D>, kept: Duration) {
+pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, kept: Duration) {
     let revisions = |store: &Store| (store.contents().revision(), store.contents().compacted());
     let mut before = None;
     while node.status().stopped.is_none() {
         sleep(kept).await;
-        let Ok((newest, compacted)) = node.read_at(HERE, revisions).await else { continue };
+        let Ok((newest, compacted)) = node.read_at(LOCAL_READ, revisions).await else { continue };
         if let Some(before) = before.replace(newest).filter(|before| *before > compacted) {
             // The command is rejected if another member has just compacted. After a failure, the next iteration compacts.
             let _ = node.propose(Command::Compact(before)).await;
@@ -93,7 +93,7 @@ mod tests {
     use crate::{Put, Revision, Transaction};
 
     #[test]
-    fn a_follower_measures_time_only_while_the_clock_of_leases_stands_still() {
+    fn ticker_on_follower_ticks_only_if_lease_clock_stalls() {
         let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
         let clock = |now_ms| Some(LeaseClock { now_ms, tick: at(500) });
         for (clock, now) in
@@ -113,9 +113,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_history_does_not_grow_for_ever() {
+    async fn periodic_compaction_advances_compacted_revision() {
         let [node] = quorate::local::cluster(Store::default).unwrap();
-        let kept = keep_history(node.clone(), Duration::from_millis(20));
+        let kept = compact_periodically(node.clone(), Duration::from_millis(20));
         let written = async {
             while node.read(|store| store.contents().compacted()).await.unwrap() < Revision(5) {
                 let put = Transaction::new().then(Put::new("a", "1"));
@@ -124,10 +124,10 @@ mod tests {
         };
         let compacted = async {
             tokio::select! {
-                () = kept => panic!("the node runs"),
+                () = kept => panic!("compaction ended while the node was running"),
                 () = written => {}
             }
         };
-        timeout(Duration::from_secs(60), compacted).await.expect("it is compacted");
+        timeout(Duration::from_secs(60), compacted).await.expect("the history was not compacted in time");
     }
 }

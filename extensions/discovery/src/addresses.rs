@@ -12,10 +12,10 @@ use crate::driver::Command;
 use crate::error::DiscoveryError;
 
 /// Interval between DNS lookups of a seed.
-const RESOLVE_EVERY: Duration = Duration::from_secs(1);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the name resolution that determines this machine's own address.
-const NAMES_MAX: Duration = Duration::from_secs(60);
-const NAMES_PAUSE: Duration = Duration::from_millis(200);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESOLVE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as in an environment variable.
 pub(crate) fn seeds(given: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<String>, DiscoveryError> {
@@ -36,13 +36,13 @@ pub(crate) fn seeds(given: impl IntoIterator<Item = impl AsRef<str>>) -> Result<
 }
 
 /// Returns the address at which other machines reach a socket bound to `local`, both resolved and as the `host:port` to advertise.
-pub(crate) async fn reached_at(
+pub(crate) async fn advertised_address(
     local: SocketAddr,
     advertised: Option<&str>,
     seeds: &[String],
 ) -> Result<(SocketAddr, String), DiscoveryError> {
     let advertised = advertised.map(Address::to_dial).transpose()?.map(|address| address.to_string());
-    let deadline = Instant::now() + NAMES_MAX;
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
@@ -62,17 +62,17 @@ pub(crate) async fn reached_at(
             return Err(DiscoveryError(match advertised {
                 Some(address) => {
                     format!(
-                        "the name in {address}, or that of a seed, is unknown; advertise an address that is known"
+                        "cannot resolve the advertised address {address} or a seed; advertise an address that resolves"
                     )
                 }
                 None => format!(
-                    "cannot tell at which address the others reach this machine, because it has no route to the seeds ({}); correct the \
+                    "cannot determine the address of this machine, because it has no route to the seeds ({}); correct the \
                      seeds, or advertise an address",
                     seeds.join(", ")
                 ),
             }));
         }
-        sleep(NAMES_PAUSE).await;
+        sleep(RESOLVE_BACKOFF).await;
     }
 }
 
@@ -109,7 +109,7 @@ async fn resolve(address: &str, local: SocketAddr) -> Vec<SocketAddr> {
 }
 
 /// Resolves a seed periodically, and sends its addresses to the driver whenever they change.
-pub(crate) async fn follow_seed(
+pub(crate) async fn watch_seed(
     seed: usize,
     name: String,
     local: SocketAddr,
@@ -124,7 +124,7 @@ pub(crate) async fn follow_seed(
                 return;
             }
         }
-        sleep(if known.is_empty() { RESOLVE_EVERY / 2 } else { RESOLVE_EVERY }).await;
+        sleep(if known.is_empty() { RESOLVE_INTERVAL / 2 } else { RESOLVE_INTERVAL }).await;
     }
 }
 
@@ -133,22 +133,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_taken_as_people_write_them() {
+    fn seeds_are_split_normalized_and_deduplicated() {
         assert_eq!(seeds([" b:7000, a:7000,", "tcp://a:7000"]).unwrap(), ["a:7000", "b:7000"]);
         assert!(seeds([" "]).unwrap_err().to_string().contains("no seeds"));
         assert!(seeds(["10.0.0.1"]).unwrap_err().to_string().contains("port"));
     }
 
     #[tokio::test]
-    async fn loopback_is_no_answer_while_a_seed_is_unknown() {
+    async fn ip_towards_with_unresolved_seed_rejects_loopback() {
         // The second seed is IPv6, so an IPv4 socket treats it as unresolved.
         let seeds = ["127.0.0.1:7000", "[::1]:7000"].map(str::to_owned);
         assert_eq!(ip_towards(&seeds, ([0; 4], 7001).into()).await, None);
     }
 
     #[tokio::test]
-    async fn a_machine_that_listens_everywhere_is_reached_where_it_reaches_the_seeds() {
-        let reached = reached_at(([0; 4], 7001).into(), None, &["localhost:7000".to_owned()]).await;
+    async fn wildcard_listener_advertises_ip_of_route_to_seeds() {
+        let reached = advertised_address(([0; 4], 7001).into(), None, &["localhost:7000".to_owned()]).await;
         assert_eq!(reached.unwrap().1, "127.0.0.1:7001");
     }
 }

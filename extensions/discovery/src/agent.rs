@@ -21,15 +21,16 @@ use crate::state_file::State;
 use crate::version_vector::Version;
 
 /// Interval between `Hello` messages to seeds without a known live machine.
-const HELLO_EVERY: Duration = Duration::from_millis(300);
+const HELLO_INTERVAL: Duration = Duration::from_millis(300);
 /// Delay between reaching a majority of the seeds and proposing a new cluster. The seed machines may have lost their data while the cluster
 /// still runs elsewhere. The delay lets that cluster's members resolve the seeds and contact them.
-const LISTEN_FOR: Duration = Duration::from_millis(2500);
+const BOOTSTRAP_DELAY: Duration = Duration::from_millis(2500);
 /// Interval between requests for the bootstrap decision, and between join requests.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between checks whether the machine can bootstrap or join a cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The discovery state machine of a single machine.
 pub(crate) struct Agent {
     expected: usize,
     follows_moves: bool,
@@ -43,10 +44,10 @@ pub(crate) struct Agent {
     /// Time since which live machines have covered a majority of the seeds.
     seeded_at: Option<Duration>,
     hello_at: Duration,
-    ask_at: Duration,
-    look_at: Duration,
+    request_at: Duration,
+    poll_at: Duration,
     /// The reason for which the machine is not a member yet.
-    waits_for: Option<String>,
+    wait_reason: Option<String>,
     rng: StdRng,
     outbox: Vec<(SocketAddr, Datagram)>,
     requests: Vec<(SocketAddr, JoinRequest)>,
@@ -66,7 +67,8 @@ impl Agent {
         state: State,
         at: Location,
         seeds: Seeds,
-        (expected, policy): (usize, Policy),
+        expected: usize,
+        policy: Policy,
         mut rng: StdRng,
     ) -> Self {
         let me = Record {
@@ -84,21 +86,21 @@ impl Agent {
             expected,
             follows_moves: policy.follows_moves,
             gossip: Gossip::new(me, rng.random()),
-            bootstrap: Bootstrap::new(state.machine, (expected, policy.voters), vote, initial),
+            bootstrap: Bootstrap::new(state.machine, expected, policy.voters, vote, initial),
             state,
             seeds,
             presence: Presence::Member,
             leader: None,
             seeded_at: None,
             hello_at: Duration::ZERO,
-            ask_at: Duration::ZERO,
-            look_at: Duration::ZERO,
-            waits_for: None,
+            request_at: Duration::ZERO,
+            poll_at: Duration::ZERO,
+            wait_reason: None,
             rng,
             outbox: Vec::new(),
             requests: Vec::new(),
         };
-        agent.introduce();
+        agent.publish_assignment();
         agent
     }
 
@@ -112,16 +114,16 @@ impl Agent {
     }
 
     /// Returns the reason for which this machine is still waiting to become a member.
-    pub(crate) fn waits_for(&self) -> Option<&str> {
-        self.waits_for.as_deref().filter(|_| self.seeks_place())
+    pub(crate) fn wait_reason(&self) -> Option<&str> {
+        self.wait_reason.as_deref().filter(|_| self.needs_membership())
     }
 
-    pub(crate) fn has_place(&self) -> bool {
+    pub(crate) fn is_assigned(&self) -> bool {
         self.node().is_some()
     }
 
-    fn seeks_place(&self) -> bool {
-        !self.has_place() || self.presence == Presence::Returning
+    fn needs_membership(&self) -> bool {
+        !self.is_assigned() || self.presence == Presence::Returning
     }
 
     /// Records the resolved addresses of a seed.
@@ -141,7 +143,7 @@ impl Agent {
         std::mem::take(&mut self.requests)
     }
 
-    pub(crate) fn answer(&mut self, to: SocketAddr, machine: MachineId, outcome: JoinOutcome) {
+    pub(crate) fn respond(&mut self, to: SocketAddr, machine: MachineId, outcome: JoinOutcome) {
         if let JoinOutcome::Added { node, .. } = outcome {
             self.state.last_node = self.state.last_node.max(node);
         }
@@ -152,7 +154,7 @@ impl Agent {
     pub(crate) fn set_presence(&mut self, presence: Presence) {
         self.presence = presence;
         if self.gossip.me().has_left != (presence == Presence::Left) {
-            self.gossip.say(|me| me.has_left = presence == Presence::Left);
+            self.gossip.update_own_record(|me| me.has_left = presence == Presence::Left);
             self.gossip.broadcast();
         }
     }
@@ -166,44 +168,44 @@ impl Agent {
     /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
         let next = self.gossip.wakes_at().min(self.hello_at);
-        if self.seeks_place() { next.min(self.look_at) } else { next }
+        if self.needs_membership() { next.min(self.poll_at) } else { next }
     }
 
     pub(crate) fn advance(&mut self, now: Duration) {
         self.gossip.advance(now);
         if now >= self.hello_at {
-            self.hello_at = now + HELLO_EVERY;
+            self.hello_at = now + HELLO_INTERVAL;
             let machines = self.gossip.machines();
-            self.greet_seeds(&machines);
-            self.remember_peers(&machines);
+            self.probe_seeds(&machines);
+            self.update_saved_peers(&machines);
         }
-        if now >= self.look_at && self.seeks_place() {
-            self.look_at = now + LOOK_EVERY;
-            self.find_place(now);
+        if now >= self.poll_at && self.needs_membership() {
+            self.poll_at = now + POLL_INTERVAL;
+            self.bootstrap_or_join(now);
         }
     }
 
     /// Sends `Hello` to each seed address without a known live machine.
-    fn greet_seeds(&mut self, machines: &[Machine]) {
+    fn probe_seeds(&mut self, machines: &[Machine]) {
         let is_alive = |id| machines.iter().any(|known| known.id == id && known.is_alive());
-        for at in self.seeds.vacant(is_alive) {
+        for at in self.seeds.unidentified(is_alive) {
             let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
             self.outbox.push((at, Datagram::Hello { at, peer, record }));
         }
     }
 
-    fn find_place(&mut self, now: Duration) {
-        let mut living = self.gossip.machines();
-        living.retain(Machine::is_alive);
+    fn bootstrap_or_join(&mut self, now: Duration) {
+        let mut alive = self.gossip.machines();
+        alive.retain(Machine::is_alive);
         let is_member = |machine: &&Machine| machine.cluster.is_some() && machine.id != self.state.machine;
-        let members: Vec<&Machine> = living.iter().filter(is_member).collect();
+        let members: Vec<&Machine> = alive.iter().filter(is_member).collect();
         if members.is_empty() {
             match self.state.initial {
-                None => self.bootstrap(now, &living),
-                Some(_) => self.waits_for = Some("no member of the cluster answers".to_owned()),
+                None => self.bootstrap(now, &alive),
+                Some(_) => self.wait_reason = Some("no member of the cluster responds".to_owned()),
             }
-        } else if now >= self.ask_at {
-            self.ask_at = now + ASK_EVERY;
+        } else if now >= self.request_at {
+            self.request_at = now + REQUEST_INTERVAL;
             let leader = self.leader.take();
             let leader = members.iter().find(|member| leader.is_some() && member.node == leader);
             let to = leader.unwrap_or(&members[self.rng.random_range(0..members.len())]);
@@ -218,51 +220,51 @@ impl Agent {
         }
     }
 
-    fn bootstrap(&mut self, now: Duration, living: &[Machine]) {
+    fn bootstrap(&mut self, now: Duration, alive: &[Machine]) {
         let candidate = |machine: &Machine| Candidate {
             started_at: machine.started_at,
             machine: machine.id,
             address: machine.address.clone(),
         };
-        let view = View { candidates: living.iter().map(candidate).collect(), seeds: self.seeds.clone() };
-        self.waits_for = view.lacks(self.expected);
+        let view = View { candidates: alive.iter().map(candidate).collect(), seeds: self.seeds.clone() };
+        self.wait_reason = view.bootstrap_blocker(self.expected);
         let (covered, seeds) = view.seeds.covered(|machine| view.has(machine));
         self.seeded_at = (covered * 2 > seeds).then(|| self.seeded_at.unwrap_or(now));
-        if self.seeded_at.is_some_and(|since| now >= since + LISTEN_FOR) {
+        if self.seeded_at.is_some_and(|since| now >= since + BOOTSTRAP_DELAY) {
             let outbox = self.bootstrap.tick(now, &view, self.rng.random());
             self.send(outbox, None);
         }
     }
 
     /// Copies the bootstrap vote and decision into the persistent state, and queues `outbox`. Replies to `sender` go to its source address.
-    fn send(&mut self, outbox: Outbox, asked: Option<(MachineId, SocketAddr)>) {
+    fn send(&mut self, outbox: Outbox, sender: Option<(MachineId, SocketAddr)>) {
         self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
-            (self.state.initial, self.ask_at) = (self.bootstrap.decided().cloned(), Duration::ZERO);
-            self.introduce();
+            (self.state.initial, self.request_at) = (self.bootstrap.decided().cloned(), Duration::ZERO);
+            self.publish_assignment();
         }
         let from = self.state.machine;
         for (to, message) in outbox {
-            let asked = asked.filter(|(machine, _)| *machine == to).map(|(_, endpoint)| endpoint);
-            if let Some(endpoint) = asked.or_else(|| self.gossip.endpoint(to)) {
+            let sender = sender.filter(|(machine, _)| *machine == to).map(|(_, endpoint)| endpoint);
+            if let Some(endpoint) = sender.or_else(|| self.gossip.endpoint(to)) {
                 self.outbox.push((endpoint, Datagram::Bootstrap { from, to, message }));
             }
         }
     }
 
     /// Updates this machine's gossip record with its node ID and cluster ID.
-    fn introduce(&mut self) {
+    fn publish_assignment(&mut self) {
         let node = self.node();
         let cluster = self.state.initial.as_ref().map(|initial| initial.cluster);
         self.gossip.set_cluster(cluster);
-        self.gossip.say(|me| (me.node, me.cluster) = (node, node.and(cluster)));
+        self.gossip.update_own_record(|me| (me.node, me.cluster) = (node, node.and(cluster)));
         if self.initial_node().is_some() {
             self.gossip.broadcast(); // other machines need a known member to send requests to
         }
     }
 
     /// Stores the members' addresses in the persistent state, for the next start.
-    fn remember_peers(&mut self, machines: &[Machine]) {
+    fn update_saved_peers(&mut self, machines: &[Machine]) {
         let Some(cluster) = self.gossip.me().cluster else { return };
         let mut peers = BTreeMap::from_iter(std::mem::take(&mut self.state.peers));
         for machine in machines.iter().filter(|machine| machine.cluster == Some(cluster)) {
@@ -282,13 +284,13 @@ impl Agent {
         match datagram {
             Datagram::Gossip(rumour) => self.gossip.receive(now, from, rumour),
             Datagram::Hello { at, peer, record } => {
-                self.gossip.meet(now, peer, record);
+                self.gossip.add_peer(now, peer, record);
                 let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
                 self.outbox.push((from, Datagram::Here { at, peer, record }));
             }
             Datagram::Here { at, peer, record } => {
-                self.seeds.answered(at, record.machine);
-                self.gossip.meet(now, peer, record);
+                self.seeds.record_response(at, record.machine);
+                self.gossip.add_peer(now, peer, record);
             }
             // The datagram is for a machine that previously had this address.
             Datagram::Bootstrap { to, .. } | Datagram::Joined { machine: to, .. }
@@ -302,13 +304,15 @@ impl Agent {
                 self.requests.push((from, JoinRequest { last_node, ..request }));
             }
             Datagram::Joined { outcome, .. } => match outcome {
-                JoinOutcome::Added { node, peers } if !self.has_place() && self.state.initial.is_some() => {
+                JoinOutcome::Added { node, peers } if !self.is_assigned() && self.state.initial.is_some() => {
                     (self.state.node, self.state.peers) = (Some(node), peers);
-                    self.introduce();
+                    self.publish_assignment();
                 }
-                JoinOutcome::Added { .. } => self.waits_for = None,
-                JoinOutcome::Redirect { leader } => (self.leader, self.ask_at) = (Some(NodeId(leader)), now),
-                JoinOutcome::NotYet(reason) => self.waits_for = Some(reason),
+                JoinOutcome::Added { .. } => self.wait_reason = None,
+                JoinOutcome::Redirect { leader } => {
+                    (self.leader, self.request_at) = (Some(NodeId(leader)), now);
+                }
+                JoinOutcome::NotYet(reason) => self.wait_reason = Some(reason),
             },
         }
     }
@@ -331,13 +335,12 @@ impl Agent {
         let initial: Vec<(u64, String)> = (1..).zip(initial.map(|(_, address)| address.clone())).collect();
         let members =
             if joins { vec![NodeId(node)] } else { initial.iter().map(|(node, _)| NodeId(*node)).collect() };
-        let living = self.gossip.machines().into_iter().filter(|it| it.is_alive() && self.follows_moves);
-        let living = living.filter_map(|machine| Some((machine.node?.0, machine.address)));
+        let alive = self.gossip.machines().into_iter().filter(|it| it.is_alive() && self.follows_moves);
+        let alive = alive.filter_map(|machine| Some((machine.node?.0, machine.address)));
         // Later sources are more recent and take precedence. Each address belongs to a single node.
         let mut peers = BTreeMap::new();
         let own = (node, self.gossip.me().address.clone());
-        for (node, address) in initial.into_iter().chain(self.state.peers.clone()).chain(living).chain([own])
-        {
+        for (node, address) in initial.into_iter().chain(self.state.peers.clone()).chain(alive).chain([own]) {
             peers.retain(|_, known| *known != address);
             peers.insert(NodeId(node), address);
         }

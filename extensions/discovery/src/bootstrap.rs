@@ -65,11 +65,13 @@ pub(crate) struct View {
 }
 
 /// Interval at which unacknowledged messages are resent.
-const RESEND_EVERY: Duration = Duration::from_millis(100);
-const BALLOT_MAX: Duration = Duration::from_secs(5);
+const RESEND_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout of the first ballot.
+const BALLOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum random backoff after preemption by a higher ballot.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
+/// The Paxos proposer, acceptor and learner of a single machine.
 #[derive(Debug)]
 pub(crate) struct Bootstrap {
     me: MachineId,
@@ -81,12 +83,13 @@ pub(crate) struct Bootstrap {
     /// True if another machine has proposed with a higher ballot.
     is_preempted: bool,
     /// Timeout of a ballot. Doubles after each timeout, because disks may be slow.
-    patience: Duration,
+    ballot_timeout: Duration,
     /// Earliest time for the next proposal.
-    pause: Duration,
+    backoff_until: Duration,
     decided: Option<InitialMembers>,
 }
 
+/// The proposer's state for the ballot in progress.
 #[derive(Debug)]
 struct Proposal {
     ballot: Ballot,
@@ -105,7 +108,8 @@ impl Bootstrap {
     /// Creates a proposer and acceptor from the saved `vote` and `decided`.
     pub(crate) const fn new(
         me: MachineId,
-        (expected, voters): (usize, usize),
+        expected: usize,
+        voters: usize,
         vote: Vote,
         decided: Option<InitialMembers>,
     ) -> Self {
@@ -116,8 +120,8 @@ impl Bootstrap {
             vote,
             proposal: None,
             is_preempted: false,
-            patience: BALLOT_MAX,
-            pause: Duration::ZERO,
+            ballot_timeout: BALLOT_TIMEOUT,
+            backoff_until: Duration::ZERO,
             decided,
         }
     }
@@ -132,30 +136,36 @@ impl Bootstrap {
     }
 
     /// Resends messages, or starts a ballot if this machine has the longest uptime. `random` supplies the backoff and a new cluster's ID.
-    pub(crate) fn tick(&mut self, now: Duration, view: &View, draw: u64) -> Outbox {
+    pub(crate) fn tick(&mut self, now: Duration, view: &View, random: u64) -> Outbox {
         if self.is_preempted {
             // A random backoff prevents dueling proposers.
-            (self.is_preempted, self.pause) = (false, now + PAUSE_MAX * (draw % 100) as u32 / 100);
+            (self.is_preempted, self.backoff_until) =
+                (false, now + BACKOFF_MAX * (random % 100) as u32 / 100);
         }
         let oldest = view.candidates.iter().min_by_key(|candidate| (candidate.started_at, candidate.machine));
         let is_oldest = oldest.is_some_and(|oldest| oldest.machine == self.me);
         match &mut self.proposal {
             _ if self.decided.is_some() => Vec::new(),
-            Some(proposal) if now < proposal.begun + self.patience => {
+            Some(proposal) if now < proposal.begun + self.ballot_timeout => {
                 if now < proposal.resend {
                     return Vec::new();
                 }
-                proposal.resend = now + RESEND_EVERY;
-                proposal.unanswered()
+                proposal.resend = now + RESEND_INTERVAL;
+                proposal.pending_requests()
             }
-            _ if !is_oldest || now < self.pause || view.lacks(self.expected).is_some() => Vec::new(),
-            _ => self.propose(now, view.clone(), draw),
+            _ if !is_oldest
+                || now < self.backoff_until
+                || view.bootstrap_blocker(self.expected).is_some() =>
+            {
+                Vec::new()
+            }
+            _ => self.propose(now, view.clone(), random),
         }
     }
 
-    fn propose(&mut self, now: Duration, view: View, draw: u64) -> Outbox {
+    fn propose(&mut self, now: Duration, view: View, random: u64) -> Outbox {
         if self.proposal.is_some() {
-            self.patience = (self.patience * 2).min(BALLOT_MAX * 16);
+            self.ballot_timeout = (self.ballot_timeout * 2).min(BALLOT_TIMEOUT * 16);
         }
         let ballot = Ballot { round: self.vote.promised.round.saturating_add(1), machine: self.me };
         self.vote.promised = ballot;
@@ -163,20 +173,20 @@ impl Bootstrap {
             ballot,
             view,
             begun: now,
-            resend: now + RESEND_EVERY,
+            resend: now + RESEND_INTERVAL,
             promises: BTreeMap::from([(self.me, self.vote.accepted.clone())]),
             value: None,
             accepted: BTreeSet::new(),
         };
-        let mut outbox = proposal.unanswered();
+        let mut outbox = proposal.pending_requests();
         self.proposal = Some(proposal);
-        outbox.extend(self.promised(draw));
+        outbox.extend(self.on_promise(random));
         outbox
     }
 
     /// Handles a message. `random` supplies a new cluster's ID.
-    pub(crate) fn receive(&mut self, from: MachineId, message: Message, draw: u64) -> Outbox {
-        let answer = match (message, &self.decided) {
+    pub(crate) fn receive(&mut self, from: MachineId, message: Message, random: u64) -> Outbox {
+        let response = match (message, &self.decided) {
             (Message::Decided(members), None) => {
                 self.decided = Some(members);
                 return Vec::new();
@@ -197,12 +207,12 @@ impl Bootstrap {
             (Message::Promise(ballot, accepted), _) => {
                 let Some(proposal) = self.proposal_at(ballot) else { return Vec::new() };
                 proposal.promises.insert(from, accepted);
-                return self.promised(draw);
+                return self.on_promise(random);
             }
             (Message::Accepted(ballot), _) => {
                 let Some(proposal) = self.proposal_at(ballot) else { return Vec::new() };
                 proposal.accepted.insert(from);
-                return self.accepted();
+                return self.on_accepted();
             }
             (Message::Outdated(ballot), _) => {
                 if self.proposal.as_ref().is_some_and(|proposal| proposal.ballot < ballot) {
@@ -213,7 +223,7 @@ impl Bootstrap {
                 return Vec::new();
             }
         };
-        vec![(from, answer)]
+        vec![(from, response)]
     }
 
     fn proposal_at(&mut self, ballot: Ballot) -> Option<&mut Proposal> {
@@ -222,7 +232,7 @@ impl Bootstrap {
 
     /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest ballot, or else the machines with the longest
     /// uptime.
-    fn promised(&mut self, draw: u64) -> Outbox {
+    fn on_promise(&mut self, random: u64) -> Outbox {
         let Some(proposal) = &mut self.proposal else { return Vec::new() };
         let has = |machine| proposal.promises.contains_key(&machine);
         let is_due = proposal.value.is_none() && proposal.ballot >= self.vote.promised;
@@ -231,17 +241,17 @@ impl Bootstrap {
         }
         let accepted = proposal.promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
         let value =
-            accepted.map_or_else(|| proposal.new_members(self.voters, draw), |(_, value)| value.clone());
+            accepted.map_or_else(|| proposal.new_members(self.voters, random), |(_, value)| value.clone());
         proposal.value = Some(value.clone());
         self.vote.accepted = Some((proposal.ballot, value));
         proposal.accepted.insert(self.me);
-        let mut outbox = proposal.unanswered();
-        outbox.extend(self.accepted());
+        let mut outbox = proposal.pending_requests();
+        outbox.extend(self.on_accepted());
         outbox
     }
 
     /// Decides the value once a quorum has accepted it, and returns the `Decided` messages.
-    fn accepted(&mut self) -> Outbox {
+    fn on_accepted(&mut self) -> Outbox {
         let Some(proposal) = &self.proposal else { return Vec::new() };
         let has = |machine| proposal.accepted.contains(&machine);
         if !is_quorum(self.expected, &proposal.view.seeds, has, proposal.accepted.len()) {
@@ -262,28 +272,28 @@ impl Proposal {
     }
 
     /// Returns the current phase's request for each machine that has not responded.
-    fn unanswered(&self) -> Outbox {
+    fn pending_requests(&self) -> Outbox {
         let message = self
             .value
             .clone()
             .map_or(Message::Prepare(self.ballot), |value| Message::Accept(self.ballot, value));
-        let has_answered = |machine: &MachineId| match self.value {
+        let has_responded = |machine: &MachineId| match self.value {
             None => self.promises.contains_key(machine),
             Some(_) => self.accepted.contains(machine),
         };
         self.others()
-            .filter(|machine| !has_answered(machine))
+            .filter(|machine| !has_responded(machine))
             .map(|machine| (machine, message.clone()))
             .collect()
     }
 
-    fn new_members(&self, voters: usize, draw: u64) -> InitialMembers {
+    fn new_members(&self, voters: usize, random: u64) -> InitialMembers {
         let promised = |candidate: &&Candidate| self.promises.contains_key(&candidate.machine);
         let mut candidates: Vec<&Candidate> = self.view.candidates.iter().filter(promised).collect();
         candidates.sort_by_key(|candidate| (candidate.started_at, candidate.machine));
         let members = candidates.into_iter().take(voters);
         let members = members.map(|candidate| (candidate.machine, candidate.address.clone())).collect();
-        InitialMembers { cluster: draw, members }
+        InitialMembers { cluster: random, members }
     }
 }
 
@@ -293,13 +303,13 @@ impl View {
     }
 
     /// Returns the reason for which no cluster can be bootstrapped yet, if any.
-    pub(crate) fn lacks(&self, expected: usize) -> Option<String> {
-        let (found, (answering, seeds)) = (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
+    pub(crate) fn bootstrap_blocker(&self, expected: usize) -> Option<String> {
+        let (found, (covered_count, seeds)) = (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
         if found < expected {
-            Some(format!("{found} of {expected} machines are there"))
-        } else if answering * 2 <= seeds {
+            Some(format!("{found} of {expected} expected machines were found"))
+        } else if covered_count * 2 <= seeds {
             Some(format!(
-                "a machine answers at {answering} of the {seeds} seeds, and more than half are needed"
+                "machines respond at {covered_count} of the {seeds} seeds, and more than half are needed"
             ))
         } else {
             None

@@ -69,9 +69,9 @@ const NONCE_BYTES: usize = 24;
 
 /// Authenticated encryption of datagrams, with a key derived from the cluster's secret and name. Without a secret, the key is public and only
 /// separates clusters.
-pub(crate) struct Seal(XChaCha20Poly1305);
+pub(crate) struct Cipher(XChaCha20Poly1305);
 
-impl Seal {
+impl Cipher {
     pub(crate) fn new(cluster: &str, secret: Option<&Secret>) -> Self {
         let purpose = format!("quorate discovery of {cluster}");
         let key = secret.map_or_else(|| Secret::public(&purpose), |secret| secret.derive(&purpose));
@@ -79,7 +79,7 @@ impl Seal {
     }
 
     /// Encodes and encrypts `datagram`. Returns `None` if the system has no source of randomness.
-    pub(crate) fn close(&self, datagram: &Datagram) -> Option<Vec<u8>> {
+    pub(crate) fn encrypt(&self, datagram: &Datagram) -> Option<Vec<u8>> {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).ok()?;
         let body = postcard::to_stdvec(datagram).ok()?;
@@ -88,7 +88,7 @@ impl Seal {
     }
 
     /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or the bytes are not a valid datagram.
-    pub(crate) fn open(&self, sealed: &[u8]) -> Option<Datagram> {
+    pub(crate) fn decrypt(&self, sealed: &[u8]) -> Option<Datagram> {
         let (nonce, sealed) = sealed.split_first_chunk::<NONCE_BYTES>()?;
         postcard::from_bytes(&self.0.decrypt(&XNonce::from(*nonce), sealed).ok()?).ok()
     }
@@ -99,22 +99,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_datagram_opens_with_the_same_name_and_secret_only() {
+    fn decrypt_requires_same_name_secret_and_intact_bytes() {
         let secret = Secret::new([7; 32]).unwrap();
         let datagram =
             Datagram::Joined { machine: MachineId(4), outcome: JoinOutcome::Redirect { leader: 5 } };
-        let seal = Seal::new("orders", Some(&secret));
-        let closed = seal.close(&datagram).unwrap();
-        assert_eq!(seal.open(&closed), Some(datagram.clone()));
-        assert_ne!(seal.close(&datagram).unwrap(), closed, "each has a nonce of its own");
-        for other in [Seal::new("orders", None), Seal::new("others", Some(&secret))] {
-            assert_eq!(other.open(&closed), None);
+        let cipher = Cipher::new("orders", Some(&secret));
+        let encrypted = cipher.encrypt(&datagram).unwrap();
+        assert_eq!(cipher.decrypt(&encrypted), Some(datagram.clone()));
+        assert_ne!(cipher.encrypt(&datagram).unwrap(), encrypted, "each has a nonce of its own");
+        for other in [Cipher::new("orders", None), Cipher::new("others", Some(&secret))] {
+            assert_eq!(other.decrypt(&encrypted), None);
         }
-        for at in 0..closed.len() {
-            let mut changed = closed.clone();
+        for at in 0..encrypted.len() {
+            let mut changed = encrypted.clone();
             changed[at] ^= 1;
-            assert_eq!(seal.open(&changed), None, "byte {at}");
-            assert_eq!(seal.open(&closed[..at]), None, "{at} bytes");
+            assert_eq!(cipher.decrypt(&changed), None, "byte {at}");
+            assert_eq!(cipher.decrypt(&encrypted[..at]), None, "{at} bytes");
         }
     }
 }

@@ -19,8 +19,8 @@ use crate::assignment::Assignment;
 use crate::autopilot::Policy;
 use crate::autopilot::task::Task;
 use crate::config::DiscoveryConfig;
-use crate::datagram::Seal;
-use crate::driver::{Command, Driver, Placed};
+use crate::datagram::Cipher;
+use crate::driver::{AssignmentState, Command, Driver};
 use crate::error::DiscoveryError;
 use crate::gauges;
 use crate::machine::{Machine, MachineId};
@@ -35,7 +35,7 @@ pub struct Discovery(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     cluster: String,
-    placed: watch::Receiver<Placed>,
+    assigned: watch::Receiver<AssignmentState>,
     machines: watch::Receiver<Vec<Machine>>,
     commands: mpsc::Sender<Command>,
     policy: Policy,
@@ -44,7 +44,7 @@ struct Shared {
 }
 
 /// Time for which a restarted machine waits for gossip about the other members' addresses.
-const HEAR_MAX: Duration = Duration::from_secs(1);
+const GOSSIP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Capacity of the channels for commands and join requests. Machines retry rejected requests.
 const REQUESTS_MAX: usize = 64;
 
@@ -63,25 +63,26 @@ impl DiscoveryConfig {
         cluster: &str,
         seeds: impl IntoIterator<Item = impl AsRef<str>>,
         listen: impl ToString,
-        folder: impl AsRef<Path>,
+        directory: impl AsRef<Path>,
     ) -> Result<Discovery, DiscoveryError> {
         self.check()?;
         let seeds = addresses::seeds(seeds)?;
         let listen: Address = listen.to_string().parse()?;
         let unbound = |error| {
             DiscoveryError(format!(
-                "cannot receive datagrams at {listen}: {error}; is another process there?"
+                "cannot receive datagrams at {listen}: {error}; check whether another process uses the port"
             ))
         };
         let socket = UdpSocket::bind(listen.to_string()).await.map_err(unbound)?;
         let local = socket.local_addr().map_err(unbound)?;
-        let (endpoint, address) = addresses::reached_at(local, self.advertised.as_deref(), &seeds).await?;
+        let (endpoint, address) =
+            addresses::advertised_address(local, self.advertised.as_deref(), &seeds).await?;
         if self.secret.is_none() && !(endpoint.ip().is_loopback() && local.ip().is_loopback()) {
             tracing::warn!(
                 "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
             );
         }
-        let (file, state) = open(folder.as_ref().to_owned(), self.owner_only).await?;
+        let (file, state) = open(directory.as_ref().to_owned(), self.owner_only).await?;
         let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
         let policy = Policy {
             voters: self.expected.min(self.voters_max),
@@ -92,20 +93,21 @@ impl DiscoveryConfig {
             state,
             Location { endpoint, address, started_at },
             Seeds::new(seeds.len()),
-            (self.expected, policy),
-            StdRng::seed_from_u64(draw()?),
+            self.expected,
+            policy,
+            StdRng::seed_from_u64(random_u64()?),
         );
-        let driver = Driver::new(agent, socket, Seal::new(cluster, self.secret.as_ref()), file);
-        let (placed, machines) = (driver.placed.subscribe(), driver.machines.subscribe());
-        let ((commands, commanded), mut tasks) = (mpsc::channel(REQUESTS_MAX), JoinSet::new());
-        let failed = driver.placed.clone();
-        tasks.spawn(driver.run(commanded, cluster.to_owned()));
+        let driver = Driver::new(agent, socket, Cipher::new(cluster, self.secret.as_ref()), file);
+        let (assigned, machines) = (driver.assigned.subscribe(), driver.machines.subscribe());
+        let ((commands, command_receiver), mut tasks) = (mpsc::channel(REQUESTS_MAX), JoinSet::new());
+        let failed = driver.assigned.clone();
+        tasks.spawn(driver.run(command_receiver, cluster.to_owned()));
         for (seed, name) in seeds.into_iter().enumerate() {
-            tasks.spawn(addresses::follow_seed(seed, name, local, commands.clone()));
+            tasks.spawn(addresses::watch_seed(seed, name, local, commands.clone()));
         }
         let (cluster, mut supervisor) = (cluster.to_owned(), JoinSet::new());
         supervisor.spawn(supervise(tasks, failed));
-        Ok(Discovery(Arc::new(Shared { cluster, placed, machines, commands, policy, _tasks: supervisor })))
+        Ok(Discovery(Arc::new(Shared { cluster, assigned, machines, commands, policy, _tasks: supervisor })))
     }
 }
 
@@ -115,25 +117,26 @@ impl Discovery {
     /// # Errors
     /// [`DiscoveryError`] if the machine's state cannot be saved.
     pub async fn assignment(&self) -> Result<Assignment, DiscoveryError> {
-        let mut placed = self.0.placed.clone();
-        let is_restart = *placed.borrow() == Ok(true);
-        let _ = placed.wait_for(|placed| *placed != Ok(false)).await;
-        placed.borrow().clone()?;
+        let mut assigned = self.0.assigned.clone();
+        let is_restart = *assigned.borrow() == Ok(true);
+        let _ = assigned.wait_for(|assigned| *assigned != Ok(false)).await;
+        assigned.borrow().clone()?;
         if is_restart {
             // The other members may have changed their addresses meanwhile.
-            let members = self.place().await?.peers.len();
-            let is_heard = |machine: &&Machine| machine.node.is_some() && machine.is_alive();
+            let members = self.current_assignment().await?.peers.len();
+            let is_live_member = |machine: &&Machine| machine.node.is_some() && machine.is_alive();
             let mut machines = self.0.machines.clone();
-            let all_heard = machines.wait_for(|machines| machines.iter().filter(is_heard).count() >= members);
-            let _ = timeout(HEAR_MAX, all_heard).await;
+            let all_found =
+                machines.wait_for(|machines| machines.iter().filter(is_live_member).count() >= members);
+            let _ = timeout(GOSSIP_TIMEOUT, all_found).await;
         }
-        self.place().await
+        self.current_assignment().await
     }
 
-    async fn place(&self) -> Result<Assignment, DiscoveryError> {
-        let (answer, answered) = oneshot::channel();
-        let _ = self.0.commands.send(Command::Assignment(answer)).await;
-        answered
+    async fn current_assignment(&self) -> Result<Assignment, DiscoveryError> {
+        let (reply, response) = oneshot::channel();
+        let _ = self.0.commands.send(Command::Assignment(reply)).await;
+        response
             .await
             .ok()
             .flatten()
@@ -157,10 +160,10 @@ impl Discovery {
     /// missing, and replaces dead members if [`DiscoveryConfig::replace_after`] is set. Each step is logged with its reason. A panic in
     /// discovery stops the node.
     pub async fn follow<S: StateMachine, D>(&self, node: &Node<S, D>) {
-        let (requests, requested) = mpsc::channel(REQUESTS_MAX);
-        let Shared { placed, machines, commands, policy, .. } = &*self.0;
+        let (requests, request_receiver) = mpsc::channel(REQUESTS_MAX);
+        let Shared { assigned, machines, commands, policy, .. } = &*self.0;
         let task = Task::new(node.of_any_engine(), machines.clone(), commands.clone(), *policy);
-        tokio::spawn(task.run(requested, placed.clone()));
+        tokio::spawn(task.run(request_receiver, assigned.clone()));
         let _ = commands.send(Command::Follow(requests)).await;
     }
 
@@ -179,24 +182,24 @@ impl Discovery {
 }
 
 /// Waits for the tasks of discovery. If a task panics, aborts the other tasks and publishes the cause.
-async fn supervise(mut tasks: JoinSet<()>, placed: watch::Sender<Placed>) {
+async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentState>) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended
             && error.is_panic()
         {
-            placed.send_modify(|placed| *placed = Err(DiscoveryError(format!("discovery: {error}"))));
+            assigned.send_modify(|assigned| *assigned = Err(DiscoveryError(format!("discovery: {error}"))));
             return;
         }
     }
 }
 
 /// Loads or creates this machine's state, and saves it with an incremented start counter.
-async fn open(folder: PathBuf, owner_only: bool) -> Result<(StateFile, State), DiscoveryError> {
+async fn open(directory: PathBuf, owner_only: bool) -> Result<(StateFile, State), DiscoveryError> {
     let opened = spawn_blocking(move || {
-        let (file, state) = StateFile::open(&folder, owner_only)?;
+        let (file, state) = StateFile::open(&directory, owner_only)?;
         let mut state = match state {
             Some(state) => state,
-            None => State { machine: MachineId(draw()?), ..State::default() },
+            None => State { machine: MachineId(random_u64()?), ..State::default() },
         };
         state.start = state.start.saturating_add(1);
         file.save(&state).map_err(|error| DiscoveryError::of_file(file.path(), &error))?;
@@ -205,7 +208,7 @@ async fn open(folder: PathBuf, owner_only: bool) -> Result<(StateFile, State), D
     opened.await.map_err(|error| DiscoveryError(error.to_string()))?
 }
 
-fn draw() -> Result<u64, DiscoveryError> {
+fn random_u64() -> Result<u64, DiscoveryError> {
     getrandom::u64().map_err(|_| DiscoveryError("the system has no source of randomness".to_owned()))
 }
 
@@ -216,19 +219,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_of_discovery_that_panics_ends_the_node_with_its_message() {
+    async fn discovery_task_panic_stops_node_with_panic_message() {
         let [node] = quorate::local::cluster(Sum::default).unwrap();
-        let ((commands, commanded), (_requests, requested)) = (mpsc::channel(1), mpsc::channel(1));
-        let (failed, placed) = watch::channel(Ok(true));
+        let ((commands, command_receiver), (_requests, request_receiver)) =
+            (mpsc::channel(1), mpsc::channel(1));
+        let (failed, assigned) = watch::channel(Ok(true));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
-            let _commanded = commanded;
+            let _commanded = command_receiver;
             panic!("on purpose");
         });
         tokio::spawn(supervise(tasks, failed));
         let (machines, policy) =
             (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None, follows_moves: true });
-        tokio::spawn(Task::new(node.of_any_engine(), machines, commands, policy).run(requested, placed));
+        tokio::spawn(
+            Task::new(node.of_any_engine(), machines, commands, policy).run(request_receiver, assigned),
+        );
         let ended = timeout(Duration::from_secs(60), node.run_until(std::future::pending::<()>())).await;
         let cause = ended.expect("the node ends").unwrap_err().to_string();
         assert!(cause.contains("discovery") && cause.contains("on purpose"), "{cause}");

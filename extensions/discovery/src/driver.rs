@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::agent::Agent;
 use crate::assignment::Assignment;
 use crate::autopilot::Presence;
-use crate::datagram::{BYTES_MAX, JoinOutcome, JoinRequest, Seal};
+use crate::datagram::{BYTES_MAX, Cipher, JoinOutcome, JoinRequest};
 use crate::error::DiscoveryError;
 use crate::machine::{Machine, MachineId};
 use crate::state_file::{State, StateFile};
@@ -25,7 +25,7 @@ pub(crate) enum Command {
     /// Registers the channel on which the local node's autopilot receives join requests.
     Follow(mpsc::Sender<(SocketAddr, JoinRequest)>),
     /// Sends the autopilot's response to a join request.
-    Answer { to: SocketAddr, machine: MachineId, outcome: JoinOutcome },
+    Respond { to: SocketAddr, machine: MachineId, outcome: JoinOutcome },
     /// Reports the node's membership state, and whether the node is connected to a quorum of voters.
     Presence { presence: Presence, reaches_quorum: bool },
     /// Reports that the node has removed itself. The driver replies after notifying the other machines.
@@ -35,46 +35,46 @@ pub(crate) enum Command {
 }
 
 /// Whether the machine has an assignment, or the error that stopped discovery.
-pub(crate) type Placed = Result<bool, DiscoveryError>;
+pub(crate) type AssignmentState = Result<bool, DiscoveryError>;
 
 /// Interval at which warnings are repeated and a failed save is retried.
-const REPEAT_AFTER: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum interval between updates of the published machine list.
-const PUBLISH_EVERY: Duration = Duration::from_millis(50);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Driver {
     agent: Agent,
     socket: UdpSocket,
-    seal: Seal,
+    cipher: Cipher,
     file: Arc<StateFile>,
     saved: State,
     /// The time of the last failed save.
     unsaved_at: Option<Instant>,
-    pub(crate) placed: watch::Sender<Placed>,
+    pub(crate) assigned: watch::Sender<AssignmentState>,
     pub(crate) machines: watch::Sender<Vec<Machine>>,
     /// The channel for join requests to the local node's autopilot.
     member: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
     has_left: bool,
     /// The source of the last datagram that could not be decrypted.
-    stranger: Option<SocketAddr>,
+    rejected_sender: Option<SocketAddr>,
     began: Instant,
 }
 
 impl Driver {
     /// Creates a driver. The agent's state must already be saved in `file`.
-    pub(crate) fn new(agent: Agent, socket: UdpSocket, seal: Seal, file: StateFile) -> Self {
+    pub(crate) fn new(agent: Agent, socket: UdpSocket, cipher: Cipher, file: StateFile) -> Self {
         Self {
             saved: agent.state().clone(),
-            placed: watch::Sender::new(Ok(agent.has_place())),
+            assigned: watch::Sender::new(Ok(agent.is_assigned())),
             machines: watch::Sender::new(agent.gossip().machines()),
             agent,
             socket,
-            seal,
+            cipher,
             file: Arc::new(file),
             unsaved_at: None,
             member: None,
             has_left: false,
-            stranger: None,
+            rejected_sender: None,
             began: Instant::now(),
         }
     }
@@ -85,21 +85,21 @@ impl Driver {
         let mut published_version = self.agent.gossip().me().version;
         loop {
             if let Err(error) = self.save().await {
-                self.placed.send_modify(|placed| *placed = Err(error));
+                self.assigned.send_modify(|assigned| *assigned = Err(error));
                 return;
             }
             self.send().await;
             // A change of this machine is published before the next command, so `machines` never contradicts `assignment`.
             let version = self.agent.gossip().me().version;
-            if version != published_version || published.elapsed() >= PUBLISH_EVERY {
+            if version != published_version || published.elapsed() >= PUBLISH_INTERVAL {
                 (published, published_version) = (Instant::now(), version);
                 self.publish();
                 #[cfg(feature = "metrics")]
                 crate::gauges::record(&cluster, &self.machines.borrow());
             }
-            if logged.elapsed() >= REPEAT_AFTER {
+            if logged.elapsed() >= RETRY_INTERVAL {
                 logged = Instant::now();
-                self.log_troubles(&cluster);
+                self.log_warnings(&cluster);
             }
             tokio::select! {
                 received = self.socket.recv_from(&mut buffer) => match received {
@@ -127,9 +127,9 @@ impl Driver {
         } else {
             from
         };
-        match self.seal.open(sealed) {
+        match self.cipher.decrypt(sealed) {
             Some(datagram) => self.agent.receive(self.began.elapsed(), from, datagram),
-            None => self.stranger = Some(from),
+            None => self.rejected_sender = Some(from),
         }
     }
 
@@ -137,7 +137,7 @@ impl Driver {
         match command {
             Command::Seed { seed, addresses } => self.agent.resolve_seed(seed, addresses),
             Command::Follow(member) => self.member = Some(member),
-            Command::Answer { to, machine, outcome } => self.agent.answer(to, machine, outcome),
+            Command::Respond { to, machine, outcome } => self.agent.respond(to, machine, outcome),
             Command::Presence { .. } if self.has_left => {}
             Command::Presence { presence, reaches_quorum } => {
                 self.agent.set_presence(presence);
@@ -152,15 +152,15 @@ impl Driver {
                 self.publish();
                 let _ = done.send(());
             }
-            Command::Assignment(answer) => drop(answer.send(self.agent.assignment())),
+            Command::Assignment(reply) => drop(reply.send(self.agent.assignment())),
         }
     }
 
-    fn log_troubles(&mut self, cluster: &str) {
-        if let Some(reason) = self.agent.waits_for() {
-            tracing::warn!("this machine waits for a place in cluster {cluster}: {reason}");
+    fn log_warnings(&mut self, cluster: &str) {
+        if let Some(reason) = self.agent.wait_reason() {
+            tracing::warn!("this machine is waiting to join cluster {cluster}: {reason}");
         }
-        if let Some(from) = self.stranger.take() {
+        if let Some(from) = self.rejected_sender.take() {
             tracing::warn!(
                 "gossip from {from} is refused: give that machine the cluster name {cluster} and the same secret, or other seeds"
             );
@@ -170,7 +170,8 @@ impl Driver {
     /// Saves the state if it has changed. Votes and the assignment must be durable before they are used. Later changes affect only addresses,
     /// so an assigned machine continues if saving fails, for example on a full disk.
     async fn save(&mut self) -> Result<(), DiscoveryError> {
-        if *self.agent.state() == self.saved || self.unsaved_at.is_some_and(|at| at.elapsed() < REPEAT_AFTER)
+        if *self.agent.state() == self.saved
+            || self.unsaved_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL)
         {
             return Ok(());
         }
@@ -179,11 +180,11 @@ impl Driver {
         match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
             Ok(()) => {
                 (self.saved, self.unsaved_at) = (self.agent.state().clone(), None);
-                self.placed.send_modify(|placed| *placed = Ok(self.agent.has_place()));
+                self.assigned.send_modify(|assigned| *assigned = Ok(self.agent.is_assigned()));
             }
             Err(error) => {
                 let error = DiscoveryError::of_file(self.file.path(), &error);
-                if *self.placed.borrow() != Ok(true) {
+                if *self.assigned.borrow() != Ok(true) {
                     return Err(error);
                 }
                 if self.unsaved_at.replace(Instant::now()).is_none() {
@@ -198,12 +199,12 @@ impl Driver {
         for (from, request) in self.agent.take_requests() {
             let machine = request.machine;
             if self.member.as_ref().is_none_or(|member| member.try_send((from, request)).is_err()) {
-                let reason = "the member that was asked is not ready".to_owned();
-                self.agent.answer(from, machine, JoinOutcome::NotYet(reason));
+                let reason = "the contacted member is not ready".to_owned();
+                self.agent.respond(from, machine, JoinOutcome::NotYet(reason));
             }
         }
         for (to, datagram) in self.agent.take_outbox() {
-            if let Some(sealed) = self.seal.close(&datagram) {
+            if let Some(sealed) = self.cipher.encrypt(&datagram) {
                 // Errors are ignored, because the protocols retransmit.
                 let _ = self.socket.send_to(&sealed, to).await;
             }

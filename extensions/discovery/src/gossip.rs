@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::{Machine, MachineId};
 use crate::records::{MACHINES_MAX, Record, Records};
-use crate::swim::{Peer, SILENT_MAX, Swim, config};
+use crate::swim::{Peer, SUSPICION_TIMEOUT, Swim, config};
 use crate::version_vector::VersionVector;
 
 /// A gossip message.
@@ -38,9 +38,10 @@ pub(crate) enum Rumour {
 }
 
 /// Interval between anti-entropy exchanges with a random machine.
-const EXCHANGE_EVERY: Duration = Duration::from_millis(200);
+const EXCHANGE_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of records per datagram.
 const RECORDS_MAX: usize = 8;
+/// Maximum number of records per exchange. Remaining records follow in later exchanges.
 const EXCHANGED_MAX: usize = 8 * RECORDS_MAX;
 /// Maximum number of SWIM announcements per exchange, to machines that are known only by their records.
 const ANNOUNCED_MAX: usize = 3;
@@ -48,13 +49,14 @@ const ANNOUNCED_MAX: usize = 3;
 const LEFT_SPREAD_MAX: Duration = Duration::from_secs(60);
 /// Extra time for which the record of a dead machine with a reused address is kept, after all machines have stopped disseminating it.
 /// A machine that dropped the record too early would receive it again and treat the dead machine as alive.
-const TOMBSTONE_KEPT: Duration = Duration::from_secs(30);
+const TOMBSTONE_RETENTION: Duration = Duration::from_secs(30);
 /// Duration of silence after which a machine's record is dropped.
 pub(crate) const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
 /// Minimum interval at which 2 processes with the same data that both reach a quorum supersede each other.
-const SUPERSEDE_EVERY: Duration = Duration::from_secs(2);
+const SUPERSEDE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The failure detector and record store of a single machine. Does no I/O.
 pub(crate) struct Gossip {
     swim: Swim,
     timers: BTreeMap<(Duration, u64), Timer<Peer>>,
@@ -70,7 +72,7 @@ pub(crate) struct Gossip {
     /// No clone is superseded before this time.
     supersede_at: Duration,
     /// True once an error about a second cluster with the same name was logged.
-    has_met_other_cluster: bool,
+    has_logged_other_cluster: bool,
     exchange: Duration,
     rng: StdRng,
     now: Duration,
@@ -79,7 +81,7 @@ pub(crate) struct Gossip {
 
 /// Returns the time for which `record` is still disseminated after its machine falls silent.
 const fn spread_for(record: &Record) -> Duration {
-    if record.has_left { LEFT_SPREAD_MAX } else { SILENT_MAX }
+    if record.has_left { LEFT_SPREAD_MAX } else { SUSPICION_TIMEOUT }
 }
 
 impl Gossip {
@@ -87,7 +89,7 @@ impl Gossip {
         let mut rng = StdRng::seed_from_u64(seed);
         let swim = Foca::new(Peer::of(&me), config(), StdRng::seed_from_u64(rng.random()), PostcardCodec);
         let mut records = Records::default();
-        records.take(me.clone());
+        records.merge(me.clone());
         Self {
             swim,
             timers: BTreeMap::new(),
@@ -98,7 +100,7 @@ impl Gossip {
             cluster: None,
             clone_start: None,
             supersede_at: Duration::ZERO,
-            has_met_other_cluster: false,
+            has_logged_other_cluster: false,
             exchange: Duration::ZERO,
             rng,
             now: Duration::ZERO,
@@ -117,12 +119,12 @@ impl Gossip {
     }
 
     /// Applies `change` to this machine's record, and increments the record's version if the record changed.
-    pub(crate) fn say(&mut self, change: impl FnOnce(&mut Record)) {
+    pub(crate) fn update_own_record(&mut self, change: impl FnOnce(&mut Record)) {
         let before = self.me.clone();
         change(&mut self.me);
         if self.me != before {
             self.me.version.change = self.me.version.change.saturating_add(1);
-            self.records.take(self.me.clone());
+            self.records.merge(self.me.clone());
         }
     }
 
@@ -134,10 +136,10 @@ impl Gossip {
     /// Raises this machine's start counter above that of a clone, if any. Other machines keep the record with the highest start counter.
     pub(crate) fn supersede_clone(&mut self) {
         let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else { return };
-        self.supersede_at = self.now + SUPERSEDE_EVERY;
-        self.say(|me| me.version.start = start.saturating_add(1));
+        self.supersede_at = self.now + SUPERSEDE_INTERVAL;
+        self.update_own_record(|me| me.version.start = start.saturating_add(1));
         let peer = Peer::of(&self.me);
-        self.of_swim(|swim, runtime| swim.change_identity(peer, runtime));
+        self.with_swim(|swim, runtime| swim.change_identity(peer, runtime));
         self.broadcast();
     }
 
@@ -147,11 +149,11 @@ impl Gossip {
     }
 
     /// Stores the record from a `Hello` or `Here` message, and announces this machine to its sender through SWIM.
-    pub(crate) fn meet(&mut self, now: Duration, peer: Peer, record: Record) {
+    pub(crate) fn add_peer(&mut self, now: Duration, peer: Peer, record: Record) {
         self.now = now;
-        self.take(vec![record]);
+        self.merge_records(vec![record]);
         if !self.is_alive(peer.machine) && peer.machine != self.me.machine {
-            self.of_swim(|swim, runtime| swim.announce(peer, runtime));
+            self.with_swim(|swim, runtime| swim.announce(peer, runtime));
         }
     }
 
@@ -164,11 +166,11 @@ impl Gossip {
         self.now = now;
         while self.timers.first_key_value().is_some_and(|((at, _), _)| *at <= now) {
             let Some((_, timer)) = self.timers.pop_first() else { break };
-            self.of_swim(|swim, runtime| swim.handle_timer(timer, runtime));
+            self.with_swim(|swim, runtime| swim.handle_timer(timer, runtime));
         }
         if now >= self.exchange {
-            self.exchange = now + EXCHANGE_EVERY;
-            self.look_after_the_silent();
+            self.exchange = now + EXCHANGE_INTERVAL;
+            self.handle_silent_machines();
             let others: Vec<SocketAddr> =
                 self.swim.iter_members().map(|member| member.id().endpoint).collect();
             if !others.is_empty() {
@@ -179,28 +181,28 @@ impl Gossip {
     }
 
     /// Drops machines that have long been silent or whose address was reused, and announces this machine to newly learned machines.
-    fn look_after_the_silent(&mut self) {
+    fn handle_silent_machines(&mut self) {
         let now = self.now;
-        let is_succeeded = |old: &Record| {
-            self.silence(old.machine) >= 2 * spread_for(old) + TOMBSTONE_KEPT
+        let is_replaced = |old: &Record| {
+            self.silence(old.machine) >= 2 * spread_for(old) + TOMBSTONE_RETENTION
                 && self
                     .records
                     .iter()
                     .any(|it| it.address == old.address && !self.silent.contains_key(&it.machine))
         };
         let is_gone = |machine: &MachineId| {
-            self.silence(*machine) >= FORGET_AFTER || self.records.get(*machine).is_some_and(is_succeeded)
+            self.silence(*machine) >= FORGET_AFTER || self.records.get(*machine).is_some_and(is_replaced)
         };
         for machine in self.silent.keys().copied().filter(is_gone).collect::<Vec<_>>() {
             self.silent.remove(&machine);
-            self.records.forget(machine);
+            self.records.remove(machine);
         }
-        let unmet = self.silent.iter().filter(|(_, since)| now < **since + SILENT_MAX);
-        let unmet = unmet.filter_map(|(machine, _)| self.records.get(*machine)).map(Peer::of);
-        let mut unmet: Vec<Peer> = unmet.collect();
-        for _ in 0..ANNOUNCED_MAX.min(unmet.len()) {
-            let peer = unmet.swap_remove(self.rng.random_range(0..unmet.len()));
-            self.of_swim(|swim, runtime| swim.announce(peer, runtime));
+        let unannounced = self.silent.iter().filter(|(_, since)| now < **since + SUSPICION_TIMEOUT);
+        let unannounced = unannounced.filter_map(|(machine, _)| self.records.get(*machine)).map(Peer::of);
+        let mut unannounced: Vec<Peer> = unannounced.collect();
+        for _ in 0..ANNOUNCED_MAX.min(unannounced.len()) {
+            let peer = unannounced.swap_remove(self.rng.random_range(0..unannounced.len()));
+            self.with_swim(|swim, runtime| swim.announce(peer, runtime));
         }
     }
 
@@ -226,14 +228,14 @@ impl Gossip {
         self.now = now;
         match rumour {
             Rumour::Swim(bytes) => {
-                self.of_swim(|swim, runtime| swim.handle_data(&bytes, runtime));
-                self.tell_if_dead(from);
+                self.with_swim(|swim, runtime| swim.handle_data(&bytes, runtime));
+                self.notify_if_dead(from);
             }
             Rumour::TakenForDead(peer) => {
                 if *self.peer() == peer
                     && let Some(renewed) = foca::Identity::renew(&peer)
                 {
-                    self.of_swim(|swim, runtime| swim.change_identity(renewed, runtime));
+                    self.with_swim(|swim, runtime| swim.change_identity(renewed, runtime));
                 }
             }
             Rumour::Digest(digest) => {
@@ -254,11 +256,11 @@ impl Gossip {
                     self.outbox.push((from, self.versions(true)));
                 }
             }
-            Rumour::Records(records) => self.take(records),
+            Rumour::Records(records) => self.merge_records(records),
         }
     }
 
-    fn take(&mut self, records: Vec<Record>) {
+    fn merge_records(&mut self, records: Vec<Record>) {
         for record in records {
             if record.machine == self.me.machine {
                 // The record is from an earlier start of this machine, or from a clone of its data that runs elsewhere.
@@ -275,16 +277,16 @@ impl Gossip {
                     );
                 }
             } else {
-                if self.is_foreign(&record) && !std::mem::replace(&mut self.has_met_other_cluster, true) {
+                if self.is_foreign(&record) && !std::mem::replace(&mut self.has_logged_other_cluster, true) {
                     tracing::error!(
                         "the machine at {} belongs to a second cluster of this name: stop the machines of the newer one, and remove their data",
                         record.address
                     );
                 }
                 let machine = record.machine;
-                let is_unmet = self.records.get(machine).is_none() && !self.is_alive(machine);
-                if self.records.take(record) && is_unmet {
-                    self.fell_silent(machine, self.now);
+                let is_new_machine = self.records.get(machine).is_none() && !self.is_alive(machine);
+                if self.records.merge(record) && is_new_machine {
+                    self.mark_silent(machine, self.now);
                 }
             }
         }
@@ -294,7 +296,7 @@ impl Gossip {
         record.cluster.zip(self.cluster).is_some_and(|(theirs, ours)| theirs != ours)
     }
 
-    fn fell_silent(&mut self, machine: MachineId, since: Duration) {
+    fn mark_silent(&mut self, machine: MachineId, since: Duration) {
         if self.silent.len() >= 2 * MACHINES_MAX {
             self.silent.retain(|machine, _| self.records.get(*machine).is_some());
         }
@@ -302,7 +304,7 @@ impl Gossip {
     }
 
     /// Runs `call` on the SWIM state, and collects the resulting messages, timers and notifications.
-    fn of_swim(
+    fn with_swim(
         &mut self,
         call: impl FnOnce(&mut Swim, &mut AccumulatingRuntime<Peer>) -> Result<(), foca::Error>,
     ) {
@@ -320,7 +322,7 @@ impl Gossip {
         while let Some(notice) = runtime.to_notify() {
             match notice {
                 foca::OwnedNotification::MemberDown(peer) => {
-                    self.fell_silent(peer.machine, self.now.saturating_sub(SILENT_MAX));
+                    self.mark_silent(peer.machine, self.now.saturating_sub(SUSPICION_TIMEOUT));
                 }
                 foca::OwnedNotification::MemberUp(peer) => {
                     self.silent.remove(&peer.machine);
@@ -337,7 +339,7 @@ impl Gossip {
     }
 
     /// Sends `TakenForDead` if the machine at `endpoint` is marked as dead. SWIM ignores that machine until it takes a new incarnation.
-    fn tell_if_dead(&mut self, endpoint: SocketAddr) {
+    fn notify_if_dead(&mut self, endpoint: SocketAddr) {
         let known = || self.swim.iter_membership_state().filter(|member| member.id().endpoint == endpoint);
         // Several machines may have had this address. The receiver reacts only to its own identity.
         if known().all(|member| member.state() == State::Down) {
@@ -355,7 +357,7 @@ impl Gossip {
     }
 
     fn suspicion(&self, of: &Record) -> Option<Duration> {
-        Some(self.silence(of.machine)).filter(|silence| *silence >= SILENT_MAX && !of.has_left)
+        Some(self.silence(of.machine)).filter(|silence| *silence >= SUSPICION_TIMEOUT && !of.has_left)
     }
 
     /// Returns the suspected machines.

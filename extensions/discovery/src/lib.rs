@@ -14,12 +14,12 @@
 //!     let discovery = config.start("orders", seeds, "0.0.0.0:7000", "/var/lib/orders").await?;
 //!
 // waits for the other machines
-//!     let transport = Tcp::listen("0.0.0.0:7000").await?.with_peers(place.node, place.peers).with_secret(secret);
-//!     let builder = Node::builder("orders", place.node, place.members, state)
+//!     let transport = Tcp::listen("0.0.0.0:7000").await?.with_peers(assignment.node, assignment.peers).with_secret(secret);
+//!     let builder = Node::builder("orders", assignment.node, assignment.members, state)
 //!         .engine::<Raft>()
 //!         .storage(FileLog::open("/var/lib/orders")?)
 //!         .transport(transport);
-//!     let node = if place.joins { builder.join() } else { builder }.start()?;
+//!     let node = if assignment.joins { builder.join() } else { builder }.start()?;
 //!     discovery.follow(&node).await;
 //!     Ok(node.run_until(std::future::pending::<()>()).await?)
 //! }

@@ -43,7 +43,7 @@ impl Records {
     }
 
     /// Stores `record` if it is newer than the known version, and returns whether it was stored.
-    pub(crate) fn take(&mut self, record: Record) -> bool {
+    pub(crate) fn merge(&mut self, record: Record) -> bool {
         let known = self.0.get(&record.machine);
         let is_new = known.map_or(self.0.len() < MACHINES_MAX, |known| known.version < record.version);
         if is_new {
@@ -52,7 +52,7 @@ impl Records {
         is_new
     }
 
-    pub(crate) fn forget(&mut self, machine: MachineId) {
+    pub(crate) fn remove(&mut self, machine: MachineId) {
         self.0.remove(&machine);
     }
 
@@ -84,27 +84,27 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_counts_in_whatever_order_they_arrive() {
+    fn merge_out_of_order_keeps_newest_version() {
         let mut records = Records::default();
-        assert!(records.take(record(1, 2, "b:1")));
-        assert!(!records.take(record(1, 1, "a:1")));
-        assert!(!records.take(record(1, 2, "b:1")), "it is no news");
+        assert!(records.merge(record(1, 2, "b:1")));
+        assert!(!records.merge(record(1, 1, "a:1")));
+        assert!(!records.merge(record(1, 2, "b:1")), "the version is already known");
         assert_eq!(records.get(MachineId(1)).unwrap().address, "b:1");
     }
 
     #[test]
-    fn two_sides_know_the_same_after_they_have_sent_what_the_other_lacks() {
+    fn records_after_exchange_converge() {
         let (mut one, mut other) = (Records::default(), Records::default());
         for machine in 0..40 {
             let side = if machine % 3 == 0 { &mut one } else { &mut other };
-            side.take(record(machine, 1, &format!("a:{machine}")));
+            side.merge(record(machine, 1, &format!("a:{machine}")));
         }
-        other.take(record(0, 2, "b:0"));
+        other.merge(record(0, 2, "b:0"));
         assert_ne!(one.versions().digest(), other.versions().digest());
         let to_other: Vec<Record> = one.newer_than(&other.versions()).cloned().collect();
         let to_one: Vec<Record> = other.newer_than(&one.versions()).cloned().collect();
-        to_other.into_iter().for_each(|record| assert!(other.take(record), "only news travels"));
-        to_one.into_iter().for_each(|record| assert!(one.take(record), "only news travels"));
+        to_other.into_iter().for_each(|record| assert!(other.merge(record), "a known record was sent"));
+        to_one.into_iter().for_each(|record| assert!(one.merge(record), "a known record was sent"));
         assert!(one.iter().eq(other.iter()) && one.iter().count() == 40);
         assert_eq!(one.versions().digest(), other.versions().digest());
     }

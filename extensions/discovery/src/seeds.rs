@@ -23,13 +23,13 @@ impl Seeds {
     }
 
     /// Records that `machine` has responded at the address `at`.
-    pub(crate) fn answered(&mut self, at: SocketAddr, machine: MachineId) {
+    pub(crate) fn record_response(&mut self, at: SocketAddr, machine: MachineId) {
         let there = self.0.iter_mut().flatten().filter(|(address, _)| *address == at);
         there.for_each(|(_, found)| *found = Some(machine));
     }
 
     /// Clears the machines that are not alive, and returns the addresses without a known machine.
-    pub(crate) fn vacant(&mut self, is_alive: impl Fn(MachineId) -> bool) -> Vec<SocketAddr> {
+    pub(crate) fn unidentified(&mut self, is_alive: impl Fn(MachineId) -> bool) -> Vec<SocketAddr> {
         self.0.iter_mut().flatten().for_each(|(_, machine)| *machine = machine.filter(|it| is_alive(*it)));
         self.0
             .iter()
@@ -58,31 +58,31 @@ pub(crate) mod tests {
     }
 
     /// Returns seeds that resolve to the machines in `names`. The machines selected by `has_responded` are known.
-    pub(crate) fn seeds(names: &[&[u64]], has_answered: impl Fn(u64) -> bool) -> Seeds {
+    pub(crate) fn seeds(names: &[&[u64]], has_responded: impl Fn(u64) -> bool) -> Seeds {
         let mut seeds = Seeds::new(names.len());
         for (seed, machines) in names.iter().enumerate() {
             seeds.resolve(seed, machines.iter().copied().map(address).collect());
         }
-        for machine in names.concat().into_iter().filter(|machine| has_answered(*machine)) {
-            seeds.answered(address(machine), MachineId(machine));
+        for machine in names.concat().into_iter().filter(|machine| has_responded(*machine)) {
+            seeds.record_response(address(machine), MachineId(machine));
         }
         seeds
     }
 
     #[test]
-    fn a_name_for_many_machines_is_covered_by_one_half_at_most() {
+    fn seed_with_many_addresses_needs_majority_to_be_covered() {
         let all = seeds(&[&[1, 2, 3, 4, 5, 6]], |_| true);
         assert_eq!(all.covered(|machine| machine.0 <= 3), (0, 1));
         assert_eq!(all.covered(|machine| machine.0 <= 4), (1, 1));
     }
 
     #[test]
-    fn an_address_is_asked_again_once_its_machine_is_silent_or_its_name_has_moved() {
+    fn seed_is_probed_again_after_failure_or_address_change() {
         let mut seeds = seeds(&[&[1], &[2], &[3]], |machine| machine != 3);
-        assert_eq!(seeds.vacant(|_| true), [address(3)]);
+        assert_eq!(seeds.unidentified(|_| true), [address(3)]);
         seeds.resolve(0, vec![address(1)]);
         seeds.resolve(1, vec![address(9)]);
-        assert_eq!(seeds.vacant(|_| true), [address(9), address(3)]);
-        assert_eq!(seeds.vacant(|_| false).len(), 3);
+        assert_eq!(seeds.unidentified(|_| true), [address(9), address(3)]);
+        assert_eq!(seeds.unidentified(|_| false).len(), 3);
     }
 }

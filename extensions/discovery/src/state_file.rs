@@ -30,7 +30,7 @@ pub(crate) struct State {
 }
 
 /// The file header: the magic `QDISC` and a version byte. A CRC32C of the body follows.
-const HEAD: &[u8; 6] = b"QDISC\x01";
+const HEADER: &[u8; 6] = b"QDISC\x01";
 const NAME: &str = "discovery";
 
 #[derive(Debug)]
@@ -38,18 +38,18 @@ pub(crate) struct StateFile(PathBuf, fs::OpenOptions);
 
 impl StateFile {
     /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the file does not exist.
-    pub(crate) fn open(folder: &Path, owner_only: bool) -> Result<(Self, Option<State>), DiscoveryError> {
-        let path = folder.join(NAME);
+    pub(crate) fn open(directory: &Path, owner_only: bool) -> Result<(Self, Option<State>), DiscoveryError> {
+        let path = directory.join(NAME);
         let failed = |error| DiscoveryError::of_file(&path, &error);
-        let (mut directory, mut options) = (fs::DirBuilder::new(), File::options());
+        let (mut builder, mut options) = (fs::DirBuilder::new(), File::options());
         if owner_only {
             #[cfg(unix)]
-            directory.mode(0o700);
+            builder.mode(0o700);
             #[cfg(unix)]
             options.mode(0o600);
         }
         options.write(true).create(true).truncate(true);
-        directory.recursive(true).create(folder).map_err(failed)?;
+        builder.recursive(true).create(directory).map_err(failed)?;
         let state = match fs::read(&path) {
             Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damaged(&path)))?),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -67,12 +67,12 @@ impl StateFile {
         let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
         let new = self.0.with_extension("new");
         let mut file = self.1.open(&new)?;
-        file.write_all(HEAD)?;
+        file.write_all(HEADER)?;
         file.write_all(&crc32c::crc32c(&body).to_le_bytes())?;
         file.write_all(&body)?;
         file.sync_all()?;
         fs::rename(&new, &self.0)?;
-        match self.0.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all()) {
+        match self.0.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all()) {
             // Some file systems cannot sync a directory.
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
             synced => synced,
@@ -81,13 +81,13 @@ impl StateFile {
 }
 
 fn decode(bytes: &[u8]) -> Option<State> {
-    let (checksum, body) = bytes.strip_prefix(HEAD)?.split_first_chunk::<4>()?;
+    let (checksum, body) = bytes.strip_prefix(HEADER)?.split_first_chunk::<4>()?;
     (crc32c::crc32c(body) == u32::from_le_bytes(*checksum)).then(|| postcard::from_bytes(body).ok())?
 }
 
 fn damaged(path: &Path) -> String {
     format!(
-        "{} is damaged, or of a newer version; if this machine has no log yet, remove the file; otherwise remove the whole folder, and the \
+        "{} is damaged, or of a newer version; if this machine has no log yet, remove the file; otherwise remove the whole directory, and the \
          machine joins as a new member",
         path.display()
     )
@@ -99,7 +99,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn new_state_file_is_private_unless_the_umask_is_to_decide() {
+    fn new_state_file_is_private_only_with_owner_only() {
         use std::os::unix::fs::PermissionsExt;
 
         let root = tempfile::tempdir().unwrap();
@@ -117,16 +117,16 @@ mod tests {
     }
 
     #[test]
-    fn the_state_is_there_after_a_restart_and_damage_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder = folder.path().join("new");
-        let (file, state) = StateFile::open(&folder, true).unwrap();
+    fn state_file_round_trips_and_reports_corruption() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path().join("new");
+        let (file, state) = StateFile::open(&directory, true).unwrap();
         assert_eq!(state, None);
         let state = State { machine: MachineId(7), peers: vec![(1, "a:1".to_owned())], ..State::default() };
         file.save(&state).unwrap();
-        assert_eq!(StateFile::open(&folder, true).unwrap().1, Some(state));
+        assert_eq!(StateFile::open(&directory, true).unwrap().1, Some(state));
 
-        let whole = fs::read(folder.join(NAME)).unwrap();
+        let whole = fs::read(directory.join(NAME)).unwrap();
         for at in 0..whole.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 1;
@@ -134,14 +134,14 @@ mod tests {
             assert_eq!(decode(&whole[..at]), None, "{at} bytes");
         }
         // Corruption with a valid checksum must not cause a panic.
-        for at in HEAD.len() + 4..whole.len() {
+        for at in HEADER.len() + 4..whole.len() {
             for byte in 0..=u8::MAX {
-                let mut body = whole[HEAD.len() + 4..].to_vec();
-                body[at - HEAD.len() - 4] = byte;
-                let _ = decode(&[HEAD, &crc32c::crc32c(&body).to_le_bytes()[..], &body].concat());
+                let mut body = whole[HEADER.len() + 4..].to_vec();
+                body[at - HEADER.len() - 4] = byte;
+                let _ = decode(&[HEADER, &crc32c::crc32c(&body).to_le_bytes()[..], &body].concat());
             }
         }
-        fs::write(folder.join(NAME), &whole[1..]).unwrap();
-        assert!(StateFile::open(&folder, true).unwrap_err().to_string().contains("is damaged"));
+        fs::write(directory.join(NAME), &whole[1..]).unwrap();
+        assert!(StateFile::open(&directory, true).unwrap_err().to_string().contains("is damaged"));
     }
 }

@@ -48,10 +48,11 @@ impl foca::Identity for Peer {
 }
 
 /// Interval between probes.
-const PROBE_EVERY: Duration = Duration::from_millis(200);
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(70);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// Timeout of a direct probe, after which indirect probes are sent.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(70);
 /// Time in which a machine that missed a probe can refute the suspicion.
-pub(crate) const SILENT_MAX: Duration = Duration::from_millis(1800);
+pub(crate) const SUSPICION_TIMEOUT: Duration = Duration::from_millis(1800);
 /// Maximum size of a SWIM packet: 1,200 bytes, which fit the MTU of any network.
 const SWIM_BYTES_MAX: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1199);
 
@@ -61,11 +62,11 @@ fn periodically(frequency: Duration, members: usize) -> Option<PeriodicParams> {
 
 pub(crate) fn config() -> Config {
     Config {
-        probe_period: PROBE_EVERY,
-        probe_rtt: ROUND_TRIP_MAX,
+        probe_period: PROBE_INTERVAL,
+        probe_rtt: PROBE_TIMEOUT,
         num_indirect_probes: NonZeroUsize::MIN.saturating_add(2),
         max_transmissions: NonZeroU8::MIN.saturating_add(11),
-        suspect_to_down_after: SILENT_MAX,
+        suspect_to_down_after: SUSPICION_TIMEOUT,
         max_packet_size: SWIM_BYTES_MAX,
         // foca would also notify members that have refuted the suspicion. `TakenForDead` does not.
         notify_down_members: false,

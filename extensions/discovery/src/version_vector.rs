@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vector_is_equal_older_newer_or_neither() {
+    fn version_vectors_are_partially_ordered() {
         let (one, more) = (vector(&[(1, 1), (2, 1)]), vector(&[(1, 1), (2, 2)]));
         assert_eq!(one.partial_cmp(&one), Some(Ordering::Equal));
         assert_eq!(one.partial_cmp(&more), Some(Ordering::Less));
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_counts_more_than_any_change() {
+    fn version_after_restart_exceeds_any_earlier_change() {
         assert!(Version { start: 2, change: 0 } > Version { start: 1, change: 9 });
     }
 }

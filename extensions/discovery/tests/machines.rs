@@ -15,11 +15,11 @@ use tests::ports::free_ports;
 use tests::sum::Sum;
 use tokio::time::{sleep, timeout};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The data directories, ports and configuration of a test's machines. The 3 ports from `first_seed` on are the seeds.
-struct Site {
-    folder: TempDir,
+struct Fixture {
+    directory: TempDir,
     ports: [u16; 8],
     first_seed: usize,
     config: DiscoveryConfig,
@@ -34,10 +34,10 @@ fn secret() -> Secret {
     Secret::new([7; 32]).unwrap()
 }
 
-impl Site {
+impl Fixture {
     fn new(replace_after: Option<Duration>) -> Self {
         let config = DiscoveryConfig::default().secret(Some(secret())).replace_after(replace_after);
-        Self { folder: TempDir::new().unwrap(), ports: free_ports(), first_seed: 0, config }
+        Self { directory: TempDir::new().unwrap(), ports: free_ports(), first_seed: 0, config }
     }
 
     fn address(&self, port: usize) -> String {
@@ -45,31 +45,32 @@ impl Site {
     }
 
     /// Starts the machine with the data directory `directory`, at the port with index `port`.
-    async fn start(&self, folder: &str, port: usize) -> Running {
-        let (folder, address) = (self.folder.path().join(folder), self.address(port));
+    async fn start(&self, directory: &str, port: usize) -> Running {
+        let (directory, address) = (self.directory.path().join(directory), self.address(port));
         let seeds = [0, 1, 2].map(|seed| self.address(self.first_seed + seed));
         // Retry, because the sockets of a stopped machine close asynchronously.
-        let start = async || self.config.clone().start("site", &seeds, &address, &folder).await.ok();
+        let start = async || self.config.clone().start("site", &seeds, &address, &directory).await.ok();
         let discovery = eventually("its port", start).await;
-        let place = timeout(PATIENCE, discovery.assignment()).await.expect("it gets a place").unwrap();
-        let is_own = |machine: &Machine| machine.node == Some(place.node) && machine.address == address;
+        let assignment =
+            timeout(TIMEOUT, discovery.assignment()).await.expect("the assignment timed out").unwrap();
+        let is_own = |machine: &Machine| machine.node == Some(assignment.node) && machine.address == address;
         assert!(discovery.machines().iter().any(is_own), "`machines` lacks the assigned node");
         let listener = eventually("its port", async || Tcp::listen(&address).await.ok()).await;
         // With `AcceptMoved`, a copied directory behaves like a whole-disk image, which the storage cannot detect.
         let log = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
-        let builder = Node::builder("site", place.node, place.members, Sum::default())
+        let builder = Node::builder("site", assignment.node, assignment.members, Sum::default())
             .engine::<Raft>()
-            .config(NodeConfig::default().request_deadline(PATIENCE / 3))
-            .storage(FileLog::open_with_config(folder, log).unwrap())
-            .transport(listener.with_peers(place.node, place.peers).with_secret(secret()));
-        let node = if place.joins { builder.join() } else { builder }.start().unwrap();
+            .config(NodeConfig::default().request_deadline(TIMEOUT / 3))
+            .storage(FileLog::open_with_config(directory, log).unwrap())
+            .transport(listener.with_peers(assignment.node, assignment.peers).with_secret(secret()));
+        let node = if assignment.joins { builder.join() } else { builder }.start().unwrap();
         discovery.follow(&node).await;
         Running { discovery, node }
     }
 
     /// Copies the directory of a machine to `image`.
-    fn take_image(&self, folder: &str) {
-        copy(&self.folder.path().join(folder), &self.folder.path().join("image"));
+    fn take_image(&self, directory: &str) {
+        copy(&self.directory.path().join(directory), &self.directory.path().join("image"));
     }
 
     /// Starts a cluster of 3 machines, and increments its sum to 1.
@@ -91,9 +92,11 @@ impl Running {
         self.node.status().node
     }
 
-    async fn until(&self, what: &str, is_so: impl Fn(&Membership) -> bool) {
-        eventually(what, async || self.node.members().await.ok().filter(|it| !it.is_joint() && is_so(it)))
-            .await;
+    async fn until(&self, what: &str, condition: impl Fn(&Membership) -> bool) {
+        eventually(what, async || {
+            self.node.members().await.ok().filter(|it| !it.is_joint() && condition(it))
+        })
+        .await;
     }
 
     /// Increments until the sum is at least `sum`. On an overloaded machine, the outcome of a write may be unknown.
@@ -107,7 +110,7 @@ impl Running {
         eventually("a read", async || self.node.read(|sum| sum.0).await.ok()).await
     }
 
-    async fn note_with(&self, words: &str) -> String {
+    async fn wait_for_warning(&self, words: &str) -> String {
         eventually(words, async || self.node.status().notes.into_iter().find(|note| note.contains(words)))
             .await
     }
@@ -134,44 +137,45 @@ async fn eventually<A>(what: &str, attempt: impl AsyncFn() -> Option<A>) -> A {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(PATIENCE, attempts).await.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+    timeout(TIMEOUT, attempts).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }
 
 #[tokio::test]
-async fn machines_that_join_at_once_get_a_node_each() {
-    let site = Site::new(None);
-    let three = site.three().await;
-    let more: [Running; 3] = tokio::join!(site.start("d", 3), site.start("e", 4), site.start("f", 5)).into();
+async fn machines_joining_concurrently_get_distinct_node_ids() {
+    let fixture = Fixture::new(None);
+    let three = fixture.three().await;
+    let more: [Running; 3] =
+        tokio::join!(fixture.start("d", 3), fixture.start("e", 4), fixture.start("f", 5)).into();
     for (running, port) in more.iter().zip(3..) {
         assert!(running.sum().await >= 1);
         let members = eventually("the members", async || three[0].node.members().await.ok()).await;
-        assert_eq!(members.address(running.id()), Some(&*site.address(port)));
+        assert_eq!(members.address(running.id()), Some(&*fixture.address(port)));
         assert_eq!((members.voters().len(), members.learners().len()), (3, 3));
     }
 }
 
 #[tokio::test]
-async fn a_cluster_whose_machines_all_return_elsewhere_one_after_the_other_serves_again() {
-    let mut site = Site::new(None);
-    for running in site.three().await {
+async fn cluster_restarted_at_new_addresses_recovers() {
+    let mut fixture = Fixture::new(None);
+    for running in fixture.three().await {
         running.stop().await;
     }
-    site.first_seed = 3; // as if the seeds' DNS names had moved too
-    let three = [site.start("a", 3).await, site.start("b", 4).await, site.start("c", 5).await];
+    fixture.first_seed = 3; // as if the seeds' DNS names had moved too
+    let three = [fixture.start("a", 3).await, fixture.start("b", 4).await, fixture.start("c", 5).await];
     for (running, port) in three.iter().zip(3..) {
         running
-            .until("its address", |members| members.address(running.id()) == Some(&site.address(port)))
+            .until("its address", |members| members.address(running.id()) == Some(&fixture.address(port)))
             .await;
         assert!(running.sum().await >= 1);
     }
 }
 
 #[tokio::test]
-async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
-    let site = Site::new(None);
-    let mut three = site.three().await;
-    let stand_by = site.start("d", 3).await;
-    assert!(stand_by.sum().await >= 1);
+async fn machine_leaving_is_replaced_and_never_suspected() {
+    let fixture = Fixture::new(None);
+    let mut three = fixture.three().await;
+    let standby = fixture.start("d", 3).await;
+    assert!(standby.sum().await >= 1);
     let leader = three[0].node.wait_for_leader().await.unwrap();
     three.sort_by_key(|running| running.id() != leader);
     let [leaver, stays, killed] = three;
@@ -179,10 +183,11 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
     let has_left =
         async || leaver.discovery.leave(&leaver.node).await.ok().or(leaver.node.status().removed.map(drop));
     eventually("its removal", has_left).await;
-    let is_told = async || stays.discovery.machines().iter().find(|machine| machine.has_left).map(drop);
-    eventually("the news of it", is_told).await;
+    let sees_departure =
+        async || stays.discovery.machines().iter().find(|machine| machine.has_left).map(drop);
+    eventually("gossip about the departure", sees_departure).await;
     leaver.stop().await;
-    stays.until("the promotion", |members| members.is_voter(stand_by.id()) && !members.contains(left)).await;
+    stays.until("the promotion", |members| members.is_voter(standby.id()) && !members.contains(left)).await;
 
     // This machine stops without leaving, so it must be suspected.
     killed.stop().await;
@@ -190,7 +195,7 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
     let is_noted = async || {
         stays.node.status().notes.into_iter().find(|it| it.starts_with(&note) && it.contains("suspected"))
     };
-    eventually("the note", is_noted).await;
+    eventually("the warning", is_noted).await;
     let is_long_silent =
         |it: &Machine| it.node == Some(dead) && it.suspected_for > Some(Duration::from_secs(3));
     let suspected =
@@ -208,70 +213,74 @@ async fn a_machine_that_leaves_is_succeeded_and_never_suspected() {
 }
 
 #[tokio::test]
-async fn a_machine_that_was_replaced_returns_as_a_standby() {
-    let site = Site::new(Some(Duration::from_secs(10)));
-    let [first, _second, third] = site.three().await;
-    let (stand_by, dead) = (site.start("d", 3).await, third.id());
+async fn replaced_machine_returns_as_standby() {
+    let fixture = Fixture::new(Some(Duration::from_secs(10)));
+    let [first, _second, third] = fixture.three().await;
+    let (standby, dead) = (fixture.start("d", 3).await, third.id());
     third.stop().await;
-    first
-        .until("the replacement", |members| members.is_voter(stand_by.id()) && !members.contains(dead))
-        .await;
-    let third = site.start("c", 2).await;
+    first.until("the replacement", |members| members.is_voter(standby.id()) && !members.contains(dead)).await;
+    let third = fixture.start("c", 2).await;
     first.until("its return", |members| members.learners() == [dead]).await;
     first.count_to(3).await;
     assert!(third.sum().await >= 3);
 }
 
 #[tokio::test]
-async fn a_machine_that_lost_its_disk_becomes_a_new_voter() {
-    let site = Site::new(Some(Duration::from_secs(10)));
-    let [first, _second, third] = site.three().await;
+async fn wiped_machine_becomes_new_voter() {
+    let fixture = Fixture::new(Some(Duration::from_secs(10)));
+    let [first, _second, third] = fixture.three().await;
     third.stop().await;
-    let wiped = site.start("empty", 2).await;
+    let wiped = fixture.start("empty", 2).await;
     assert!(wiped.sum().await >= 1);
-    first.until("its vote", |members| members.is_voter(wiped.id()) && members.members().count() == 3).await;
+    first
+        .until("its promotion", |members| members.is_voter(wiped.id()) && members.members().count() == 3)
+        .await;
 }
 
 #[tokio::test]
-async fn a_node_that_goes_on_without_discovery_says_so() {
-    let site = Site::new(None);
-    let [Running { discovery, node }, _second, _third] = site.three().await;
+async fn discovery_dropped_adds_warning_to_node_status() {
+    let fixture = Fixture::new(None);
+    let [Running { discovery, node }, _second, _third] = fixture.three().await;
     drop(discovery);
     let noted = async || node.status().notes.into_iter().find(|note| note.starts_with("discovery has ended"));
-    eventually("the note", noted).await;
+    eventually("the warning", noted).await;
 }
 
 #[tokio::test]
-async fn options_and_folders_that_cannot_work_are_refused_by_name() {
-    let site = Site::new(None);
-    let start = async |config: DiscoveryConfig, folder: &str| {
-        let folder = site.folder.path().join(folder);
-        config.start("site", [site.address(0)], site.address(0), folder).await.unwrap_err().to_string()
+async fn start_with_invalid_option_or_directory_names_it_in_error() {
+    let fixture = Fixture::new(None);
+    let start = async |config: DiscoveryConfig, directory: &str| {
+        let directory = fixture.directory.path().join(directory);
+        config
+            .start("site", [fixture.address(0)], fixture.address(0), directory)
+            .await
+            .unwrap_err()
+            .to_string()
     };
     let refusal = start(DiscoveryConfig::default().expected(0), "a").await;
     assert!(refusal.contains("expected") && refusal.contains("1000"), "{refusal}");
     let refusal = start(DiscoveryConfig::default().replace_after(Some(Duration::ZERO)), "a").await;
     assert!(refusal.contains("replace_after") && refusal.contains("10"), "{refusal}");
-    fs::write(site.folder.path().join("file"), "").unwrap();
+    fs::write(fixture.directory.path().join("file"), "").unwrap();
     let refusal = start(DiscoveryConfig::default(), "file/a").await;
-    assert!(refusal.contains("file/a/discovery") && refusal.contains("check the folder"), "{refusal}");
+    assert!(refusal.contains("file/a/discovery") && refusal.contains("check the directory"), "{refusal}");
 }
 
 #[tokio::test]
-async fn clone_of_a_running_machine_is_refused_and_the_original_keeps_its_address() {
-    let site = Site::new(None);
-    let [first, _second, third] = site.three().await;
+async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
+    let fixture = Fixture::new(None);
+    let [first, _second, third] = fixture.three().await;
     third.stop().await;
-    site.take_image("c");
-    let original = site.start("c", 2).await;
+    fixture.take_image("c");
+    let original = fixture.start("c", 2).await;
     original.count_to(2).await;
     // A higher start counter makes gossip prefer the clone.
-    site.start("image", 3).await.stop().await;
-    let clone = site.start("image", 3).await;
+    fixture.start("image", 3).await.stop().await;
+    let clone = fixture.start("image", 3).await;
     for running in [&first, &clone] {
-        let note = running.note_with("which runs on a copy of its disk").await;
-        assert!(note.contains(&format!("the member runs at {}", site.address(2))), "{note}");
-        assert!(note.contains(&format!("stop the process at {}", site.address(3))), "{note}");
+        let note = running.wait_for_warning("which runs on a copy of its disk").await;
+        assert!(note.contains(&format!("the member runs at {}", fixture.address(2))), "{note}");
+        assert!(note.contains(&format!("stop the process at {}", fixture.address(3))), "{note}");
     }
     let why = clone.node.status().why_no_leader().unwrap();
     assert!(why.starts_with("two processes call themselves"), "{why}");
@@ -279,29 +288,29 @@ async fn clone_of_a_running_machine_is_refused_and_the_original_keeps_its_addres
 
     clone.stop().await;
     let is_original =
-        |it: &Machine| it.node == Some(original.id()) && it.address == site.address(2) && it.is_alive();
+        |it: &Machine| it.node == Some(original.id()) && it.address == fixture.address(2) && it.is_alive();
     sleep(Duration::from_millis(500)).await; // for the last record of the clone to spread
     eventually("gossip of the original", async || first.discovery.machines().into_iter().find(is_original))
         .await;
-    assert_eq!(first.node.members().await.unwrap().address(original.id()), Some(&*site.address(2)));
+    assert_eq!(first.node.members().await.unwrap().address(original.id()), Some(&*fixture.address(2)));
 }
 
 #[tokio::test]
-async fn older_image_at_a_new_address_waits_for_the_operator_if_moves_are_not_followed() {
-    let mut site = Site::new(None);
-    site.config = site.config.follow_moves(false);
-    let [first, second, third] = site.three().await;
+async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
+    let mut fixture = Fixture::new(None);
+    fixture.config = fixture.config.follow_moves(false);
+    let [first, second, third] = fixture.three().await;
     third.stop().await;
-    site.take_image("c");
-    let third = site.start("c", 2).await;
+    fixture.take_image("c");
+    let third = fixture.start("c", 2).await;
     second.stop().await;
     first.count_to(22).await;
     tokio::join!(first.stop(), third.stop());
 
-    let image = site.start("image", 3).await;
-    let second = site.start("b", 1).await;
-    let note = second.note_with("discovery follows no moves").await;
-    assert!(note.contains(&format!("quorate address {} {}", image.id(), site.address(3))), "{note}");
+    let image = fixture.start("image", 3).await;
+    let second = fixture.start("b", 1).await;
+    let note = second.wait_for_warning("discovery follows no moves").await;
+    assert!(note.contains(&format!("quorate address {} {}", image.id(), fixture.address(3))), "{note}");
     let reads =
         [&second, &image].map(|running| timeout(Duration::from_secs(5), running.node.read(|sum| sum.0)));
     let [one, other] = reads;
@@ -310,10 +319,12 @@ async fn older_image_at_a_new_address_waits_for_the_operator_if_moves_are_not_fo
 
     // The operator has found the most recent disk, and confirms its new address.
     image.stop().await;
-    let first = site.start("a", 0).await;
+    let first = fixture.start("a", 0).await;
     assert!(second.sum().await >= 22);
-    let moved = site.start("c", 4).await;
-    eventually("the new address", async || first.node.set_address(moved.id(), &site.address(4)).await.ok())
-        .await;
+    let moved = fixture.start("c", 4).await;
+    eventually("the new address", async || {
+        first.node.set_address(moved.id(), &fixture.address(4)).await.ok()
+    })
+    .await;
     assert!(moved.sum().await >= 22);
 }

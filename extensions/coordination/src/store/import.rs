@@ -52,7 +52,7 @@ impl Import {
     /// Fails if `mod_revision` is below the revision of the previous change, or is [`Revision::FIRST`].
     pub fn put(&mut self, pair: KeyValue) -> Result<(), Failure> {
         self.begin(pair.mod_revision)?;
-        self.events.push(self.store.contents.put_as_stated(pair));
+        self.events.push(self.store.contents.put_verbatim(pair));
         Ok(())
     }
 
@@ -62,7 +62,7 @@ impl Import {
     /// As [`put`](Self::put).
     pub fn delete(&mut self, key: Bytes, revision: Revision) -> Result<(), Failure> {
         self.begin(revision)?;
-        self.events.push(self.store.contents.delete_as_stated(key));
+        self.events.push(self.store.contents.delete_verbatim(key));
         Ok(())
     }
 
@@ -104,7 +104,7 @@ impl Import {
     fn commit(&mut self) {
         let (events, contents) = (mem::take(&mut self.events), &mut self.store.contents);
         let mut compacted = contents.compacted();
-        if !events.iter().all(follows) {
+        if !events.iter().all(is_consistent) {
             compacted = compacted.max(self.newest);
         }
         contents.set_revisions(self.newest.prev(), compacted);
@@ -118,7 +118,7 @@ impl Import {
 
 /// Returns true if `event` is consistent with its previous value, as all events created by the store are. Only the oldest revision of an
 /// imported history can contain inconsistent events.
-pub(super) fn follows(event: &Event) -> bool {
+pub(super) fn is_consistent(event: &Event) -> bool {
     let now = &event.now;
     match &event.before {
         before if event.is_delete => before.is_some(),
@@ -132,13 +132,13 @@ pub(super) fn follows(event: &Event) -> bool {
 
 /// Writes that take revisions and versions as given, without checking them against the existing key.
 impl Contents {
-    pub(super) fn put_as_stated(&mut self, pair: KeyValue) -> Event {
+    pub(super) fn put_verbatim(&mut self, pair: KeyValue) -> Event {
         let (before, now) = (self.get(&pair.key).cloned(), Arc::new(pair));
-        self.place(now.clone());
+        self.insert_verbatim(now.clone());
         Event { now, before, is_delete: false }
     }
 
-    pub(super) fn delete_as_stated(&mut self, key: Bytes) -> Event {
+    pub(super) fn delete_verbatim(&mut self, key: Bytes) -> Event {
         let mod_revision = self.revision().next();
         self.delete(&key).unwrap_or_else(|| {
             let now = Arc::new(KeyValue { key, mod_revision, ..KeyValue::default() });

@@ -27,6 +27,7 @@ use crate::mutation::mutated;
 pub(crate) const STEP_MAX_MS: u64 = 1000;
 /// Maximum advance of the lease clock per log entry while a lease expires within [`NEAR_MS`], in milliseconds.
 const SHORT_STEP_MAX_MS: u64 = 200;
+/// Time before an expiry, in milliseconds, from which the lease clock advances in short steps.
 const NEAR_MS: u64 = 6000;
 /// Sentinel for `Leases::log_time` once the lease clock uses monotonic time. No entry has a later time, so log time has no more effect.
 const MEASURED: LogTime = LogTime(u64::MAX);
@@ -39,7 +40,7 @@ pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
     /// The log time of the last applied entry, or [`MEASURED`].
-    pub(crate) seen: LogTime,
+    pub(crate) log_time: LogTime,
     /// The lease clock, in milliseconds.
     pub(crate) clock_ms: u64,
     by_id: OrdMap<LeaseId, Lease>,
@@ -75,14 +76,14 @@ pub(crate) struct Lease {
 impl Leases {
     /// Advances the lease clock by the log time since the previous entry.
     pub(crate) fn advance(&mut self, time: LogTime) {
-        self.clock_ms += time.millis_since(self.seen).min(STEP_MAX_MS);
-        self.seen = self.seen.max(time);
+        self.clock_ms += time.millis_since(self.log_time).min(STEP_MAX_MS);
+        self.log_time = self.log_time.max(time);
     }
 
     /// Advances the lease clock for a member that read the clock at `since_ms` and then waited for `waited_ms`.
     pub(crate) fn elapse(&mut self, since_ms: u64, waited_ms: u64) {
         if !mutated("lease/log-time-counts") {
-            self.seen = MEASURED;
+            self.log_time = MEASURED;
         }
         self.clock_ms = self.clock_ms.max(since_ms.min(self.clock_ms) + waited_ms.min(self.step_max_ms()));
     }
@@ -120,7 +121,7 @@ impl Leases {
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
     pub(crate) fn is_measured(&self) -> bool {
-        self.seen == MEASURED
+        self.log_time == MEASURED
     }
 
     /// Returns the lease `id`. A lease exists until its keys are deleted, which may be shortly after its expiry time.
@@ -139,11 +140,11 @@ impl Leases {
     }
 
     pub(crate) fn grant(&mut self, id: LeaseId, ttl_seconds: u64) {
-        self.place(id, ttl_seconds, self.end_ms(ttl_seconds));
+        self.insert_verbatim(id, ttl_seconds, self.end_ms(ttl_seconds));
     }
 
     /// Inserts a lease with the given expiry time. The caller attaches its keys afterwards.
-    pub(crate) fn place(&mut self, id: LeaseId, ttl_seconds: u64, end_ms: u64) {
+    pub(crate) fn insert_verbatim(&mut self, id: LeaseId, ttl_seconds: u64, end_ms: u64) {
         self.digest = self.digest.wrapping_add(digest(id, ttl_seconds));
         self.by_id.insert(id, Lease { ttl_seconds, end_ms, keys: OrdSet::new() });
         self.ends.insert((end_ms, id));
@@ -176,7 +177,7 @@ impl Leases {
     }
 
     /// Returns the expired lease with the earliest expiry time, if any.
-    pub(crate) fn ended(&self) -> Option<LeaseId> {
+    pub(crate) fn first_expired(&self) -> Option<LeaseId> {
         self.ends.get_min().filter(|(end_ms, _)| *end_ms <= self.clock_ms).map(|(_, id)| *id)
     }
 

@@ -20,14 +20,14 @@ use crate::refusal::Refusal;
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 use crate::store::plan::Plan;
 pub use crate::store::snapshot::StoreSnapshot;
-use crate::store::write_txn::Draft;
+use crate::store::write_txn::WriteTxn;
 use crate::transaction::{Transaction, TransactionAnswer};
 use crate::watch::Watches;
 
 /// Number of compacted events that each command reclaims, in addition to twice the number of events that it creates.
 const RECLAIMED_MIN: usize = 32;
 /// Maximum number of leases that expire per command. Later commands expire the remaining leases.
-const ENDED_MAX: usize = 100;
+const EXPIRATIONS_MAX: usize = 100;
 
 /// The replicated [`StateMachine`]: keys with their history, and leases.
 ///
@@ -55,11 +55,11 @@ impl StateMachine for Store {
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
         let before = self.contents.revision();
-        let answer = self.carry_out(at, command);
-        let made: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
+        let answer = self.execute(at, command);
+        let created: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
         // Reclaim faster than the history grows, so that the compacted part is eventually freed.
-        self.contents.reclaim(RECLAIMED_MIN + 2 * made);
-        self.watches.follow(&self.contents);
+        self.contents.reclaim(RECLAIMED_MIN + 2 * created);
+        self.watches.dispatch(&self.contents);
         answer
     }
 
@@ -101,21 +101,21 @@ impl Store {
     pub fn preview(&self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
         let (mut contents, mut leases) = (self.contents.clone(), self.leases.clone());
         let plan = Plan::new(transaction, &contents, &leases)?;
-        Ok(Draft::new(&mut contents, &mut leases).transact(transaction, plan))
+        Ok(WriteTxn::new(&mut contents, &mut leases).transact(transaction, plan))
     }
 
-    fn carry_out(&mut self, at: ApplyContext, command: Command) -> Answer {
+    fn execute(&mut self, at: ApplyContext, command: Command) -> Answer {
         match command {
             Command::Elapsed { since_ms, waited_ms } => self.leases.elapse(since_ms, waited_ms),
             _ => self.leases.advance(at.time),
         }
         let asked = self.contents.revision();
-        self.end_leases();
+        self.expire_leases();
         match command {
             Command::Transaction(transaction) => {
                 let plan = Plan::new(&transaction, &self.contents, &self.leases)?;
-                let draft = Draft::new(&mut self.contents, &mut self.leases);
-                Ok(Done::Transaction(draft.transact(&transaction, plan)))
+                let txn = WriteTxn::new(&mut self.contents, &mut self.leases);
+                Ok(Done::Transaction(txn.transact(&transaction, plan)))
             }
             // The client cannot know the revisions that `expire_leases` has just created.
             Command::Compact(revision) if revision > asked => {
@@ -155,7 +155,7 @@ impl Store {
     }
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
-    pub(crate) fn measures_time(&self) -> bool {
+    pub(crate) fn uses_monotonic_time(&self) -> bool {
         self.leases.is_measured()
     }
 
@@ -182,9 +182,9 @@ impl Store {
     /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may restart after a restore, and the ID of an
     /// earlier lease must not be reused.
     fn free_id(&self, at: ApplyContext) -> LeaseId {
-        let place = [at.index.0, at.offset.into(), self.contents.revision().0, self.leases.clock_ms];
+        let parts = [at.index.0, at.offset.into(), self.contents.revision().0, self.leases.clock_ms];
         let mix = |mixed: u64, part: &u64| (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut id = place.iter().fold(0, mix) >> 1;
+        let mut id = parts.iter().fold(0, mix) >> 1;
         while id == 0 || self.leases.get(LeaseId(id.cast_signed())).is_some() {
             id = (id + 1) & i64::MAX.cast_unsigned();
         }
@@ -200,17 +200,17 @@ impl Store {
     }
 
     /// Removes expired leases and their keys, each lease in its own revision.
-    fn end_leases(&mut self) {
-        for _ in 0..ENDED_MAX {
-            let Some(lease) = self.leases.ended() else { return };
+    fn expire_leases(&mut self) {
+        for _ in 0..EXPIRATIONS_MAX {
+            let Some(lease) = self.leases.first_expired() else { return };
             self.end_lease(lease);
         }
     }
 
     fn end_lease(&mut self, lease: LeaseId) {
-        let mut draft = Draft::new(&mut self.contents, &mut self.leases);
-        draft.end_lease(lease);
-        draft.commit();
+        let mut txn = WriteTxn::new(&mut self.contents, &mut self.leases);
+        txn.end_lease(lease);
+        txn.commit();
     }
 }
 

@@ -38,7 +38,7 @@ impl Plan {
     ) -> Result<Self, Refusal> {
         transaction.check()?;
         let (keys_left, bytes_left) = (KEYS_MAX, BYTES_MAX);
-        let mut planning = Planning {
+        let mut planner = Planner {
             contents,
             leases,
             outcomes: Vec::new(),
@@ -47,9 +47,9 @@ impl Plan {
             bytes_left,
             puts: BTreeMap::new(),
         };
-        planning.decide(Branches::of(transaction))?;
-        let before = planning.reads_earlier.then(|| contents.clone());
-        Ok(Self { outcomes: planning.outcomes.into_iter(), before })
+        planner.decide(Branches::of(transaction))?;
+        let before = planner.reads_earlier.then(|| contents.clone());
+        Ok(Self { outcomes: planner.outcomes.into_iter(), before })
     }
 
     pub(crate) fn next_outcome(&mut self) -> bool {
@@ -61,9 +61,9 @@ impl Plan {
     }
 }
 
-const TOO_MUCH: Refusal = Refusal::ReadsTooMuch { keys_max: KEYS_MAX, bytes_max: BYTES_MAX };
+const READ_LIMIT_EXCEEDED: Refusal = Refusal::ReadsTooMuch { keys_max: KEYS_MAX, bytes_max: BYTES_MAX };
 
-struct Planning<'a> {
+struct Planner<'a> {
     contents: &'a Contents,
     leases: &'a Leases,
     outcomes: Vec<bool>,
@@ -74,7 +74,7 @@ struct Planning<'a> {
     puts: BTreeMap<&'a [u8], u64>,
 }
 
-impl<'a> Planning<'a> {
+impl<'a> Planner<'a> {
     fn decide(&mut self, transaction: Branches<'a>) -> Result<(), Refusal> {
         let mut succeeds = true;
         for condition in transaction.conditions {
@@ -116,24 +116,24 @@ impl<'a> Planning<'a> {
                 Break(())
             }
         });
-        self.keys_left = self.keys_left.checked_sub(keys).ok_or(TOO_MUCH)?;
+        self.keys_left = self.keys_left.checked_sub(keys).ok_or(READ_LIMIT_EXCEEDED)?;
         Ok(if keys == 0 { condition.holds_for(None) } else { held.is_continue() })
     }
 
     /// Charges a scan of `range` to the key budget, and the first `returned` pairs to the byte budget.
     fn read(&mut self, range: &KeyRange, revision: Option<Revision>, returned: u64) -> Result<(), Refusal> {
-        let (mut keys, mut shown, mut bytes) = (0, 0, self.puts_within(range));
+        let (mut keys, mut returned_count, mut bytes) = (0, 0, self.puts_within(range));
         let revision = revision.unwrap_or_else(|| self.contents.revision());
         let _ = self.contents.visit_while(range, revision, |pair| {
             keys += 1;
-            if let Some(pair) = pair.filter(|_| shown < returned) {
-                shown += 1;
+            if let Some(pair) = pair.filter(|_| returned_count < returned) {
+                returned_count += 1;
                 bytes += pair.bytes();
             }
             if keys <= self.keys_left && bytes <= self.bytes_left { Continue(()) } else { Break(()) }
         });
-        self.keys_left = self.keys_left.checked_sub(keys).ok_or(TOO_MUCH)?;
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(TOO_MUCH)?;
+        self.keys_left = self.keys_left.checked_sub(keys).ok_or(READ_LIMIT_EXCEEDED)?;
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(READ_LIMIT_EXCEEDED)?;
         Ok(())
     }
 
@@ -151,7 +151,7 @@ impl<'a> Planning<'a> {
         }
         if put.returns_previous {
             let bytes = before.map_or(0, |before| before.bytes());
-            self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(TOO_MUCH)?;
+            self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(READ_LIMIT_EXCEEDED)?;
         }
         let bytes = put.value.as_ref().map_or(0, |value| value.len() + put.key.len());
         self.puts.insert(&put.key, bytes as u64);

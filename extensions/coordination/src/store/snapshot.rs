@@ -25,14 +25,14 @@ use crate::lease_id::LeaseId;
 use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::Store;
-use crate::store::import::follows;
+use crate::store::import::is_consistent;
 
 const MAGIC: &[u8; 8] = b"QRCOORD1";
 const MAGIC_IMPORTED: &[u8; 8] = b"QRCOORD2";
 /// Tag that precedes each item of a list. In a list of events, the tag of a put.
 const MORE: u8 = 1;
 const DELETE: u8 = 2;
-const STATED: u8 = 3;
+const PUT_VERBATIM: u8 = 3;
 const END: u8 = 0;
 /// Maximum allocation for a key or value before its bytes are read.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
@@ -46,9 +46,12 @@ impl Snapshot for StoreSnapshot {
         let Store { contents, leases, .. } = &self.0;
         let out = &mut BufWriter::new(out);
         let first = contents.changes_from(contents.compacted()).next();
-        let is_imported = first.is_some_and(|(_, events)| !events.iter().all(follows));
+        let is_imported = first.is_some_and(|(_, events)| !events.iter().all(is_consistent));
         out.write_all(if is_imported { MAGIC_IMPORTED } else { MAGIC })?;
-        write_numbers(out, [contents.revision().0, contents.compacted().0, leases.seen.0, leases.clock_ms])?;
+        write_numbers(
+            out,
+            [contents.revision().0, contents.compacted().0, leases.log_time.0, leases.clock_ms],
+        )?;
         for (id, lease) in leases.iter() {
             out.write_all(&[MORE])?;
             write_numbers(out, [id.0.cast_unsigned(), lease.ttl_seconds, lease.end_ms])?;
@@ -71,8 +74,8 @@ impl Snapshot for StoreSnapshot {
             for event in events.iter() {
                 if event.is_delete {
                     out.write_all(&[DELETE])?;
-                } else if is_imported && !follows(event) {
-                    out.write_all(&[STATED])?;
+                } else if is_imported && !is_consistent(event) {
+                    out.write_all(&[PUT_VERBATIM])?;
                     write_numbers(out, [event.now.create_revision.0, event.now.version])?;
                 } else {
                     out.write_all(&[MORE])?;
@@ -108,22 +111,29 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
 pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
     if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {
-        return Err(Failure("the snapshot is not one of a coordination store".into()));
+        return Err(Failure("the snapshot does not belong to a coordination store".into()));
     }
     let mut store = Store::default();
     let Store { contents, leases, .. } = &mut store;
-    let [revision, compacted, seen, clock_ms] = read_numbers(from)?;
+    let [revision, compacted, log_time, clock_ms] = read_numbers(from)?;
     let (revision, compacted) = (Revision(revision), Revision(compacted));
-    (leases.seen, leases.clock_ms) = (LogTime(seen), clock_ms);
+    (leases.log_time, leases.clock_ms) = (LogTime(log_time), clock_ms);
     while next(from)? != END {
         let [id, ttl_seconds, end_ms] = read_numbers(from)?;
-        leases.place(LeaseId(id.cast_signed()), ttl_seconds, end_ms);
+        leases.insert_verbatim(LeaseId(id.cast_signed()), ttl_seconds, end_ms);
     }
     while next(from)? != END {
         let [create, modified, version] = read_numbers(from)?;
         let (lease, key, value) = read_content(from)?;
         let (create_revision, mod_revision) = (Revision(create), Revision(modified));
-        contents.place(Arc::new(KeyValue { key, value, create_revision, mod_revision, version, lease }));
+        contents.insert_verbatim(Arc::new(KeyValue {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+        }));
     }
     while next(from)? != END {
         let [at] = read_numbers(from)?;
@@ -134,14 +144,14 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
             if kind == END {
                 break;
             }
-            let [create, version] = if kind == STATED { read_numbers(from)? } else { [0; 2] };
+            let [create, version] = if kind == PUT_VERBATIM { read_numbers(from)? } else { [0; 2] };
             let (create_revision, mod_revision) = (Revision(create), Revision(at));
             let (lease, key, value) = read_content(from)?;
             events.push(match kind {
-                DELETE => contents.delete_as_stated(key),
-                STATED => {
+                DELETE => contents.delete_verbatim(key),
+                PUT_VERBATIM => {
                     let pair = KeyValue { key, value, create_revision, mod_revision, version, lease };
-                    contents.put_as_stated(pair)
+                    contents.put_verbatim(pair)
                 }
                 _ => contents.put(&key, |_| (value, lease)),
             });

@@ -12,13 +12,13 @@ use crate::transaction::steps::{Branches, Step, steps};
 use crate::transaction::{Operation, OperationAnswer, Put, PutLease, Transaction, TransactionAnswer};
 
 /// Write access to the keys and leases, with the events of the revision in progress.
-pub(crate) struct Draft<'a> {
+pub(crate) struct WriteTxn<'a> {
     contents: &'a mut Contents,
     leases: &'a mut Leases,
     events: Vec<Event>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> WriteTxn<'a> {
     pub(crate) fn new(contents: &'a mut Contents, leases: &'a mut Leases) -> Self {
         Self { contents, leases, events: Vec::new() }
     }
@@ -33,7 +33,7 @@ impl<'a> Draft<'a> {
         let succeeded = plan.next_outcome();
         let Transaction { success, failure, .. } = transaction;
         let mut answers = Vec::new();
-        self.carry_out(if succeeded { success } else { failure }, &mut plan, &mut answers);
+        self.execute(if succeeded { success } else { failure }, &mut plan, &mut answers);
         let mut revision = self.revision();
         if mutated("store/revision-before-the-change") {
             revision = self.contents.revision();
@@ -42,7 +42,7 @@ impl<'a> Draft<'a> {
         TransactionAnswer { revision, succeeded, answers }
     }
 
-    fn carry_out(&mut self, operations: &[Operation], plan: &mut Plan, answers: &mut Vec<OperationAnswer>) {
+    fn execute(&mut self, operations: &[Operation], plan: &mut Plan, answers: &mut Vec<OperationAnswer>) {
         for step in steps(operations) {
             let answer = match step {
                 Step::Range(query) => {
@@ -62,7 +62,7 @@ impl<'a> Draft<'a> {
                 Step::Transaction(Branches { success, failure, .. }) => {
                     let (succeeded, at) = (plan.next_outcome(), answers.len());
                     answers.push(OperationAnswer::Transaction { succeeded, answers: 0 });
-                    self.carry_out(if succeeded { success } else { failure }, plan, answers);
+                    self.execute(if succeeded { success } else { failure }, plan, answers);
                     let own = u32::try_from(answers.len() - at - 1).unwrap_or(u32::MAX);
                     answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
                     continue;

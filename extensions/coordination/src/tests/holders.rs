@@ -9,7 +9,7 @@ use consensus_api::Time;
 use testkit::Random;
 
 use super::properties::{Findings, LOST_FIRST, NOT_EARLY};
-use crate::lease::{RENEWALS, held_until};
+use crate::lease::{RENEWALS_PER_TTL, renewed_deadline};
 use crate::{Answer, Command, Done, LeaseId};
 
 const HOLDERS_MAX: usize = 3;
@@ -22,7 +22,7 @@ struct Holder {
     renews_at: Time,
     ends_at: Time,
     /// Renewal responses in flight: the arrival time, the time at which the renewal was sent, and whether the lease was alive.
-    answers: Vec<(Time, Time, bool)>,
+    responses: Vec<(Time, Time, bool)>,
 }
 
 #[derive(Default, Debug)]
@@ -38,14 +38,14 @@ impl Holders {
     }
 
     /// Advances all holders to `now`, and returns the commands that they send.
-    pub(super) fn turn(&mut self, now: Time, chance: &mut Random, findings: &mut Findings) -> Vec<Command> {
+    pub(super) fn poll(&mut self, now: Time, rng: &mut Random, findings: &mut Findings) -> Vec<Command> {
         let mut commands = Vec::new();
-        if self.holders.len() < HOLDERS_MAX && chance.one_in(25) {
-            commands.push(Command::Grant { lease: None, ttl_seconds: chance.between(2, 6) });
+        if self.holders.len() < HOLDERS_MAX && rng.one_in(25) {
+            commands.push(Command::Grant { lease: None, ttl_seconds: rng.between(2, 6) });
         }
         self.holders.retain(|lease, holder| {
-            for (_, asked, lives) in holder.answers.extract_if(.., |(arrives, ..)| *arrives <= now) {
-                holder.until = held_until(holder.until, asked, lives.then_some(holder.ttl), now);
+            for (_, sent_at, is_alive) in holder.responses.extract_if(.., |(arrives, ..)| *arrives <= now) {
+                holder.until = renewed_deadline(holder.until, sent_at, is_alive.then_some(holder.ttl), now);
             }
             if now >= holder.until {
                 findings.count_if(now < holder.ends_at, "leases lost by living holders");
@@ -54,10 +54,10 @@ impl Holders {
             if now < holder.renews_at {
                 return true;
             }
-            holder.renews_at = now + holder.ttl / RENEWALS;
+            holder.renews_at = now + holder.ttl / RENEWALS_PER_TTL;
             if now < holder.ends_at {
                 commands.push(Command::Renew(vec![*lease]));
-            } else if chance.one_in(8) {
+            } else if rng.one_in(8) {
                 commands.push(Command::Revoke(*lease));
                 return false;
             }
@@ -67,35 +67,43 @@ impl Holders {
     }
 
     /// Handles the response to a command that was sent at `sent_at`.
-    pub(super) fn answered(
+    pub(super) fn on_response(
         &mut self,
-        (asked, now): (Time, Time),
-        call: (&Command, &Answer),
-        chance: &mut Random,
+        sent_at: Time,
+        now: Time,
+        command: &Command,
+        answer: &Answer,
+        rng: &mut Random,
     ) {
-        match call {
+        match (command, answer) {
             (Command::Grant { lease: None, .. }, Ok(Done::Granted { lease, ttl_seconds, .. })) => {
                 let ttl = Duration::from_secs(*ttl_seconds);
-                let ends_at = now + Duration::from_millis(chance.below(6_000));
-                let (until, renews_at) = (asked + ttl, now + ttl / RENEWALS);
-                self.holders.insert(*lease, Holder { ttl, until, renews_at, ends_at, answers: Vec::new() });
+                let ends_at = now + Duration::from_millis(rng.below(6_000));
+                let (until, renews_at) = (sent_at + ttl, now + ttl / RENEWALS_PER_TTL);
+                self.holders.insert(*lease, Holder { ttl, until, renews_at, ends_at, responses: Vec::new() });
             }
             (Command::Renew(leases), Ok(Done::Renewed { ttls_seconds, .. })) => {
                 let Some(holder) = self.holders.get_mut(&leases[0]) else { return };
-                let late_ms = if chance.one_in(2) { chance.below(3_000) } else { 0 };
-                holder.answers.push((now + Duration::from_millis(late_ms), asked, ttls_seconds[0] > 0));
+                let late_ms = if rng.one_in(2) { rng.below(3_000) } else { 0 };
+                holder.responses.push((now + Duration::from_millis(late_ms), sent_at, ttls_seconds[0] > 0));
             }
             _ => {}
         }
     }
 
     /// Records the first application of a command on any node, whether or not the client receives the response.
-    pub(super) fn applied(&mut self, asked: Time, call: (&Command, &Answer), findings: &mut Findings) {
+    pub(super) fn applied(
+        &mut self,
+        sent_at: Time,
+        command: &Command,
+        answer: &Answer,
+        findings: &mut Findings,
+    ) {
         let mut promise = |lease: LeaseId, ttl_seconds| {
             let promised = self.promised.entry(lease).or_default();
-            *promised = (asked + Duration::from_secs(ttl_seconds)).max(*promised);
+            *promised = (sent_at + Duration::from_secs(ttl_seconds)).max(*promised);
         };
-        match call {
+        match (command, answer) {
             (_, Ok(Done::Granted { lease, ttl_seconds, .. })) => promise(*lease, *ttl_seconds),
             (Command::Renew(leases), Ok(Done::Renewed { ttls_seconds, .. })) => {
                 for (lease, ttl_seconds) in leases.iter().zip(ttls_seconds) {

@@ -105,22 +105,22 @@ fn options<E: Engine>() -> E::Options {
 fn simulate<E: Engine>(seed: u64) -> Report {
     let mut run = run_of(seed).serving(Service::new(seed, None)).telling();
     run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
-        let (told, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
+        let (reported, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
         panic!(
-            "{told}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults -- --include-ignored",
+            "{reported}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults -- --include-ignored",
             failed.0.property, failed.0.what
         )
     })
 }
 
-fn seeds_asked_for() -> Option<Range<u64>> {
+fn requested_seeds() -> Option<Range<u64>> {
     let range = std::env::var("QUORATE_SEEDS").ok()?;
     let (from, to) = range.split_once("..").expect("a range of seeds, such as 7..8");
     Some(from.parse().unwrap()..to.parse().unwrap())
 }
 
 fn sample<E: Engine>() {
-    if let Some(seeds) = seeds_asked_for() {
+    if let Some(seeds) = requested_seeds() {
         return seeds.for_each(|seed| drop(simulate::<E>(seed)));
     }
     let mut counts = BTreeMap::<_, u64>::new();
@@ -135,32 +135,32 @@ fn sample<E: Engine>() {
             return println!("engine {}: {} seeds, {counts:?}", E::NAME, seed + 1);
         }
     }
-    panic!("never happened, so nothing was shown of it: {absent:?}");
+    panic!("required coverage events never occurred: {absent:?}");
 }
 
 #[test]
-fn the_laws_hold_under_all_faults_on_raft() {
+fn raft_under_all_faults_keeps_properties() {
     sample::<Raft>();
 }
 
 #[test]
-fn the_laws_hold_under_all_faults_on_multi_paxos() {
+fn multi_paxos_under_all_faults_keeps_properties() {
     sample::<MultiPaxos>();
 }
 
 #[test]
 #[ignore = "takes long"]
-fn the_laws_hold_under_all_faults_on_leaderless_paxos() {
+fn leaderless_paxos_under_all_faults_keeps_properties() {
     sample::<Paxos>();
 }
 
 #[test]
-fn jumps_of_log_time_end_no_lease_early() {
+fn lease_under_log_time_jumps_never_expires_early() {
     simulate::<Paxos>(LOG_TIME_JUMPS);
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn simulation_with_same_seed_is_deterministic() {
     let (one, other) = (simulate::<Raft>(2), simulate::<Raft>(2));
     assert_eq!((one.trace, one.counts), (other.trace, other.counts));
 }

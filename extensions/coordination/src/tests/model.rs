@@ -1,6 +1,7 @@
 //! [`Model`]: a naive reference store with a full copy of the keys for each revision. The model has no clock: the caller ends leases.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -80,8 +81,9 @@ impl Model {
     pub(crate) fn read(
         &self,
         query: &RangeQuery,
-        (compacted, newest): (Revision, Revision),
+        revisions: RangeInclusive<Revision>,
     ) -> Result<RangeAnswer, Refusal> {
+        let (compacted, newest) = revisions.into_inner();
         match query.revision.unwrap_or(newest) {
             asked if asked > newest => Err(Refusal::Future { asked, newest }),
             asked if asked < compacted => Err(Refusal::Compacted { asked, compacted }),
@@ -111,7 +113,7 @@ impl Model {
     pub(crate) fn transact(&mut self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
         transaction.check()?;
         let (mut draft, mut answers) = (self.draft(), Vec::new());
-        let succeeded = self.carry_out(Branches::of(transaction), &mut draft, &mut answers)?;
+        let succeeded = self.execute(Branches::of(transaction), &mut draft, &mut answers)?;
         self.commit(draft);
         Ok(TransactionAnswer { revision: self.revision(), succeeded, answers })
     }
@@ -148,7 +150,7 @@ impl Model {
         }
     }
 
-    fn carry_out(
+    fn execute(
         &self,
         transaction: Branches<'_>,
         draft: &mut Draft,
@@ -161,7 +163,7 @@ impl Model {
                     let revision = if draft.events.is_empty() { self.revision() } else { draft.revision };
                     OperationAnswer::Range(match query.revision {
                         Some(_) => {
-                            RangeAnswer { revision, ..self.read(query, (self.compacted, self.revision()))? }
+                            RangeAnswer { revision, ..self.read(query, self.compacted..=self.revision())? }
                         }
                         None => range(&draft.keys, query, revision),
                     })
@@ -178,7 +180,7 @@ impl Model {
                 Step::Transaction(inner) => {
                     let at = answers.len();
                     answers.push(OperationAnswer::Transaction { succeeded: true, answers: 0 });
-                    let succeeded = self.carry_out(inner, draft, answers)?;
+                    let succeeded = self.execute(inner, draft, answers)?;
                     let own = (answers.len() - at - 1) as u32;
                     answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
                     continue;

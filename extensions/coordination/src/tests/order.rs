@@ -3,10 +3,12 @@
 //! The first node that applies a command fixes its position. Commands with an unknown outcome therefore have a position too, and the
 //! checker needs no search.
 
+use std::ops::RangeInclusive;
+
 use consensus_api::NodeId;
 
 use super::model::Model;
-use super::properties::{ANSWERS, Findings, READS, STATES};
+use super::properties::{Findings, READS, RESPONSES, STATES};
 use crate::store::leases::TTL_SECONDS_MIN;
 use crate::{Answer, Command, Done, KeyRange, LeaseId, RangeQuery, Refusal, Revision, Store};
 
@@ -41,9 +43,9 @@ impl Order {
     }
 
     /// Returns the revisions that must be readable on `replica`.
-    pub(super) fn revisions(&self, replica: &Replica) -> (Revision, Revision) {
+    pub(super) fn revisions(&self, replica: &Replica) -> RangeInclusive<Revision> {
         let step = self.steps[..replica.applied].last();
-        step.map_or((Revision::ZERO, Revision::FIRST), |step| (step.compacted, step.revision))
+        step.map_or(Revision::ZERO..=Revision::FIRST, |step| step.compacted..=step.revision)
     }
 
     /// Applies to the model a command that `store` was the first to apply. Returns the leases that `store` expired during the command.
@@ -91,9 +93,9 @@ impl Order {
     }
 
     /// Compares the response to the last command of `replica` with the model.
-    pub(super) fn check_answer(&self, replica: &Replica, answer: &Answer, findings: &mut Findings) {
+    pub(super) fn check_response(&self, replica: &Replica, answer: &Answer, findings: &mut Findings) {
         let (node, wanted) = (replica.node, &self.steps[replica.applied - 1].answer);
-        findings.require(ANSWERS, answer == wanted, || format!("node {node}: {answer:?}, not {wanted:?}"));
+        findings.require(RESPONSES, answer == wanted, || format!("node {node}: {answer:?}, not {wanted:?}"));
     }
 
     /// Compares the keys and leases of `replica` with the model, after a command or a snapshot restore.

@@ -5,31 +5,32 @@ use std::collections::BTreeMap;
 use testkit::simulator::Violation;
 
 /// A checked property, identified by the text that a violation reports.
-pub(super) type Law = &'static str;
+pub(super) type Property = &'static str;
 
-pub(super) const ANSWERS: Law = "each command is answered as the model answers it";
-pub(super) const STATES: Law = "each replica holds the keys and leases of the model";
-pub(super) const READS: Law = "a read sees what the model held at its revision";
-pub(super) const REAL_TIME: Law = "the order of calls by revision agrees with real time";
+pub(super) const RESPONSES: Property = "each response equals the model's response";
+pub(super) const STATES: Property = "each replica holds the keys and leases of the model";
+pub(super) const READS: Property = "a read sees what the model held at its revision";
+pub(super) const REAL_TIME: Property = "the order of calls by revision agrees with real time";
 
-pub(super) const FILTER: Law = "a watch shows only its keys";
-pub(super) const ORDERED: Law = "a watch shows changes in the order of revisions";
-pub(super) const UNIQUE: Law = "a watch shows no change twice";
-pub(super) const ATOMIC: Law = "a watch shows the changes of a revision together";
-pub(super) const RELIABLE: Law = "a watch misses no change";
-pub(super) const RESUMABLE: Law = "a watch begins at the revision asked for";
-pub(super) const BOOKMARKABLE: Law = "progress is the revision up to which a watch has shown everything";
-pub(super) const PREVIOUS: Law = "an event holds the key as it is and as it was before";
-pub(super) const COMPACTED: Law = "a watch is refused only for revisions that were compacted";
-pub(super) const WOKEN: Law = "a watcher is woken for its changes";
+pub(super) const FILTER: Property = "a watch delivers only its keys";
+pub(super) const ORDERED: Property = "a watch delivers changes in the order of revisions";
+pub(super) const UNIQUE: Property = "a watch delivers no change twice";
+pub(super) const ATOMIC: Property = "a watch delivers the changes of a revision together";
+pub(super) const RELIABLE: Property = "a watch misses no change";
+pub(super) const RESUMABLE: Property = "a watch begins at the requested revision";
+pub(super) const BOOKMARKABLE: Property =
+    "progress is the revision up to which a watch has delivered everything";
+pub(super) const PREVIOUS: Property = "an event has the current and the previous key-value pair";
+pub(super) const COMPACTED: Property = "a watch is rejected only for revisions that were compacted";
+pub(super) const WOKEN: Property = "a watcher is woken for its changes";
 
-pub(super) const NOT_EARLY: Law = "no lease ends early";
-pub(super) const LOST_FIRST: Law = "a holder has lost its lease before that ends";
-pub(super) const ENDS: Law = "a lease that nobody renews ends once faults stop";
+pub(super) const NOT_EARLY: Property = "no lease expires early";
+pub(super) const LOST_FIRST: Property = "a holder considers its lease lost before the lease expires";
+pub(super) const ENDS: Property = "a lease that nobody renews expires once faults stop";
 
 #[rustfmt::skip] // by subject
-pub(super) const ALL: [Law; 17] = [
-    ANSWERS, STATES, READS, REAL_TIME,
+pub(super) const ALL: [Property; 17] = [
+    RESPONSES, STATES, READS, REAL_TIME,
     FILTER, ORDERED, UNIQUE, ATOMIC, RELIABLE, RESUMABLE, BOOKMARKABLE, PREVIOUS, COMPACTED, WOKEN,
     NOT_EARLY, LOST_FIRST, ENDS,
 ];
@@ -38,19 +39,19 @@ pub(super) const ALL: [Law; 17] = [
 #[derive(Default, Debug)]
 pub(super) struct Findings {
     /// If set, the only property that is checked.
-    pub(super) only: Option<Law>,
+    pub(super) only: Option<Property>,
     pub(super) violation: Option<Violation>,
     pub(super) counts: BTreeMap<&'static str, u64>,
 }
 
 impl Findings {
-    pub(super) fn checks(&self, law: Law) -> bool {
-        self.only.is_none_or(|only| only == law)
+    pub(super) fn checks(&self, property: Property) -> bool {
+        self.only.is_none_or(|only| only == property)
     }
 
-    pub(super) fn require(&mut self, law: Law, holds: bool, what: impl FnOnce() -> String) {
-        if !holds && self.checks(law) {
-            self.violation.get_or_insert_with(|| Violation { property: law, what: what() });
+    pub(super) fn require(&mut self, property: Property, holds: bool, what: impl FnOnce() -> String) {
+        if !holds && self.checks(property) {
+            self.violation.get_or_insert_with(|| Violation { property, what: what() });
         }
     }
 

@@ -8,42 +8,42 @@ const KEYS: [&str; 7] = ["a", "a/1", "a/2", "b", "b/1", "c", "d"];
 /// Highest ID of the shared leases, which have no holder. Any client grants, renews and revokes them.
 const SHARED_LEASES: u64 = 3;
 
-fn key(chance: &mut Random) -> &'static str {
-    chance.pick(&KEYS).unwrap()
+fn key(rng: &mut Random) -> &'static str {
+    rng.pick(&KEYS).unwrap()
 }
 
-pub(super) fn range(chance: &mut Random) -> KeyRange {
-    match chance.below(6) {
-        0 => KeyRange::key(key(chance)),
-        1 | 2 => KeyRange::prefix(&key(chance)[..1]),
+pub(super) fn range(rng: &mut Random) -> KeyRange {
+    match rng.below(6) {
+        0 => KeyRange::key(key(rng)),
+        1 | 2 => KeyRange::prefix(&key(rng)[..1]),
         3 => KeyRange::between("a/2", "d"),
-        4 => KeyRange::starting_at(key(chance)),
+        4 => KeyRange::starting_at(key(rng)),
         _ => KeyRange::all(),
     }
 }
 
 /// Returns a random revision, usually slightly below `known` and sometimes above.
-pub(super) fn revision(chance: &mut Random, known: Revision) -> Revision {
-    Revision((known.0 + 3).saturating_sub(chance.below(16)).max(1))
+pub(super) fn revision(rng: &mut Random, known: Revision) -> Revision {
+    Revision((known.0 + 3).saturating_sub(rng.below(16)).max(1))
 }
 
-pub(super) fn query(chance: &mut Random, known: Revision) -> RangeQuery {
-    let mut query = RangeQuery::new(range(chance));
-    query.revision = chance.one_in(2).then(|| revision(chance, known));
-    query.limit = chance.one_in(4).then(|| chance.between(1, 3));
+pub(super) fn query(rng: &mut Random, known: Revision) -> RangeQuery {
+    let mut query = RangeQuery::new(range(rng));
+    query.revision = rng.one_in(2).then(|| revision(rng, known));
+    query.limit = rng.one_in(4).then(|| rng.between(1, 3));
     query
 }
 
-fn shared_lease(chance: &mut Random) -> LeaseId {
-    LeaseId(chance.between(1, SHARED_LEASES).cast_signed())
+fn shared_lease(rng: &mut Random) -> LeaseId {
+    LeaseId(rng.between(1, SHARED_LEASES).cast_signed())
 }
 
 /// Returns a random put. `held` lists the leases that have a holder.
-fn put(chance: &mut Random, held: &[LeaseId]) -> Put {
-    let put = Put::new(key(chance), chance.below(1000).to_string());
-    match (chance.below(12), chance.pick(held)) {
+fn put(rng: &mut Random, held: &[LeaseId]) -> Put {
+    let put = Put::new(key(rng), rng.below(1000).to_string());
+    match (rng.below(12), rng.pick(held)) {
         (0..4, Some(lease)) => put.lease(*lease),
-        (4, _) => put.lease(shared_lease(chance)),
+        (4, _) => put.lease(shared_lease(rng)),
         (5, _) => put.keep_lease(),
         (6, _) => put.keep_value(),
         (7, _) => put.return_previous(),
@@ -51,28 +51,28 @@ fn put(chance: &mut Random, held: &[LeaseId]) -> Put {
     }
 }
 
-fn transaction(chance: &mut Random, known: Revision, held: &[LeaseId]) -> Transaction {
+fn transaction(rng: &mut Random, known: Revision, held: &[LeaseId]) -> Transaction {
     let new = Transaction::new();
-    match chance.below(10) {
-        0 => new.then(Delete::new(range(chance)).return_previous()),
-        1 | 2 => new.then(put(chance, held)).then(put(chance, held)).then(query(chance, known)),
+    match rng.below(10) {
+        0 => new.then(Delete::new(range(rng)).return_previous()),
+        1 | 2 => new.then(put(rng, held)).then(put(rng, held)).then(query(rng, known)),
         3 => new
-            .when(Condition::unchanged_since(key(chance), revision(chance, known)))
-            .then(put(chance, held))
-            .otherwise(query(chance, known)),
+            .when(Condition::unchanged_since(key(rng), revision(rng, known)))
+            .then(put(rng, held))
+            .otherwise(query(rng, known)),
         4 => {
-            let inner = Transaction::new().when(Condition::missing(key(chance))).then(put(chance, held));
-            new.then_transaction(inner).then(Delete::new(key(chance)))
+            let inner = Transaction::new().when(Condition::missing(key(rng))).then(put(rng, held));
+            new.then_transaction(inner).then(Delete::new(key(rng)))
         }
-        _ => new.then(put(chance, held)),
+        _ => new.then(put(rng, held)),
     }
 }
 
-pub(super) fn command(chance: &mut Random, known: Revision, held: &[LeaseId]) -> Command {
-    match chance.below(36) {
-        0..3 => Command::Grant { lease: Some(shared_lease(chance)), ttl_seconds: chance.below(4) },
-        3 => Command::Revoke(shared_lease(chance)),
-        4 => Command::Renew(vec![shared_lease(chance), shared_lease(chance)]),
-        _ => Command::Transaction(transaction(chance, known, held)),
+pub(super) fn command(rng: &mut Random, known: Revision, held: &[LeaseId]) -> Command {
+    match rng.below(36) {
+        0..3 => Command::Grant { lease: Some(shared_lease(rng)), ttl_seconds: rng.below(4) },
+        3 => Command::Revoke(shared_lease(rng)),
+        4 => Command::Renew(vec![shared_lease(rng), shared_lease(rng)]),
+        _ => Command::Transaction(transaction(rng, known, held)),
     }
 }

@@ -11,10 +11,10 @@ use testkit::simulator::{Turn, Violation, Workload};
 
 use super::holders::Holders;
 use super::order::{Order, Replica};
-use super::properties::{ENDS, Findings, Law, REAL_TIME};
+use super::properties::{ENDS, Findings, Property, REAL_TIME};
 use super::requests;
 use super::watchers::Watcher;
-use crate::coordination::HERE;
+use crate::coordination::LOCAL_READ;
 use crate::{Answer, Command, Done, OperationAnswer, RangeQuery, Revision, Store, Ticker};
 
 const WATCHERS: usize = 5;
@@ -23,7 +23,7 @@ const WATCHERS: usize = 5;
 #[derive(Debug)]
 struct Call {
     node: NodeId,
-    asked: Time,
+    sent_at: Time,
     /// The latest revision that any client knew when the request was sent.
     known: Revision,
     kind: Kind,
@@ -48,7 +48,7 @@ struct Timekeeping {
 
 #[derive(Debug)]
 pub(super) struct Service {
-    chance: Random,
+    rng: Random,
     replicas: BTreeMap<NodeId, Replica>,
     timekeeping: BTreeMap<NodeId, Timekeeping>,
     calls: BTreeMap<u64, Call>,
@@ -59,7 +59,7 @@ pub(super) struct Service {
     /// Inverse probability that a command is a compaction. Rare compactions let watches survive a snapshot.
     compact_one_in: u64,
     /// End of an idle period, in which only lease holders send requests.
-    quiet_until: Time,
+    idle_until: Time,
     order: Order,
     holders: Holders,
     watchers: Vec<Watcher>,
@@ -68,16 +68,16 @@ pub(super) struct Service {
 
 impl Service {
     /// Creates a workload that checks all properties, or the property `only`.
-    pub(super) fn new(seed: u64, only: Option<Law>) -> Self {
+    pub(super) fn new(seed: u64, only: Option<Property>) -> Self {
         Self {
-            chance: Random::new(seed).stream("coordination", 0),
+            rng: Random::new(seed).stream("coordination", 0),
             replicas: BTreeMap::new(),
             timekeeping: BTreeMap::new(),
             calls: BTreeMap::new(),
             known: Revision::FIRST,
             is_measured: false,
             compact_one_in: if seed % 4 == 2 { 150 } else { 15 },
-            quiet_until: Time::ZERO,
+            idle_until: Time::ZERO,
             order: Order::default(),
             holders: Holders::default(),
             watchers: Vec::new(),
@@ -85,7 +85,7 @@ impl Service {
         }
     }
 
-    fn ask(&mut self, turn: &mut Turn<'_>, node: NodeId, kind: Kind) -> u64 {
+    fn send(&mut self, turn: &mut Turn<'_>, node: NodeId, kind: Kind) -> u64 {
         let request = match &kind {
             Kind::Command(command, _) => {
                 let mut bytes = BytesMut::new();
@@ -94,34 +94,34 @@ impl Service {
             }
             Kind::Read(_, level) => turn.read(node, *level),
         };
-        self.calls.insert(request, Call { node, asked: turn.now, known: self.known, kind });
+        self.calls.insert(request, Call { node, sent_at: turn.now, known: self.known, kind });
         request
     }
 
     /// Sends random requests to random nodes, including partitioned and removed nodes.
     fn call(&mut self, turn: &mut Turn<'_>) {
-        let chance = &mut self.chance;
-        let commands = self.holders.turn(turn.now, chance, &mut self.findings);
+        let rng = &mut self.rng;
+        let commands = self.holders.poll(turn.now, rng, &mut self.findings);
         let mut kinds: Vec<_> = commands.into_iter().map(|command| Kind::Command(command, None)).collect();
-        if chance.one_in(150) {
-            self.quiet_until = turn.now + Duration::from_millis(chance.below(4_000));
+        if rng.one_in(150) {
+            self.idle_until = turn.now + Duration::from_millis(rng.below(4_000));
         }
-        for _ in 0..if turn.now < self.quiet_until { 0 } else { chance.below(3) } {
-            kinds.push(match chance.below(8) {
-                0 | 1 => Kind::Read(requests::query(chance, self.known), ReadLevel::Linearizable),
-                2 => Kind::Read(requests::query(chance, self.known), HERE),
-                _ if chance.one_in(self.compact_one_in) => {
-                    Kind::Command(Command::Compact(requests::revision(chance, self.known)), None)
+        for _ in 0..if turn.now < self.idle_until { 0 } else { rng.below(3) } {
+            kinds.push(match rng.below(8) {
+                0 | 1 => Kind::Read(requests::query(rng, self.known), ReadLevel::Linearizable),
+                2 => Kind::Read(requests::query(rng, self.known), LOCAL_READ),
+                _ if rng.one_in(self.compact_one_in) => {
+                    Kind::Command(Command::Compact(requests::revision(rng, self.known)), None)
                 }
-                _ => Kind::Command(requests::command(chance, self.known, &self.holders.leases()), None),
+                _ => Kind::Command(requests::command(rng, self.known, &self.holders.leases()), None),
             });
         }
         for kind in kinds {
-            if let Some(node) = self.chance.pick(&turn.nodes).map(|node| node.id) {
+            if let Some(node) = self.rng.pick(&turn.nodes).map(|node| node.id) {
                 // Like `Coordination::lease`, send `MEASURE` before the first grant.
                 let is_first_grant =
                     matches!(kind, Kind::Command(Command::Grant { .. }, _)) && !self.is_measured;
-                self.ask(
+                self.send(
                     turn,
                     node,
                     if is_first_grant { Kind::Command(Command::MEASURE, None) } else { kind },
@@ -132,48 +132,48 @@ impl Service {
 
     fn keep_time(&mut self, turn: &mut Turn<'_>) {
         for node in turn.nodes.clone() {
-            let keeping = self.timekeeping.entry(node.id).or_default();
-            if keeping.tick.is_some() || node.clock < keeping.sleeps_until {
+            let state = self.timekeeping.entry(node.id).or_default();
+            if state.tick.is_some() || node.clock < state.sleeps_until {
                 continue;
             }
             let (clock, leads) = (self.replicas[&node.id].store.lease_clock(), node.leader == Some(node.id));
-            match keeping.ticker.look(clock, node.clock.since(Time::ZERO), leads) {
+            match state.ticker.look(clock, node.clock.since(Time::ZERO), leads) {
                 Some(elapsed) => {
                     self.findings.count_if(!leads, "ticks of followers");
-                    let tick = self.ask(turn, node.id, Kind::Command(elapsed, None));
+                    let tick = self.send(turn, node.id, Kind::Command(elapsed, None));
                     self.timekeeping.get_mut(&node.id).unwrap().tick = Some(tick);
                 }
-                None => keeping.sleeps_until = node.clock + Ticker::EVERY,
+                None => state.sleeps_until = node.clock + Ticker::EVERY,
             }
         }
     }
 
     /// Handles the completion of `request`. If the request was a tick, its node resumes polling the `Ticker`.
     fn end(&mut self, request: u64) {
-        if let Some(keeping) = self.timekeeping.get_mut(&self.calls[&request].node) {
-            keeping.tick.take_if(|tick| *tick == request);
+        if let Some(state) = self.timekeeping.get_mut(&self.calls[&request].node) {
+            state.tick.take_if(|tick| *tick == request);
         }
     }
 
     fn watch(&mut self, turn: &Turn<'_>) {
-        let Self { chance, replicas, order, watchers, findings, known, .. } = self;
-        let Some(other) = chance.pick(&turn.nodes).map(|node| &replicas[&node.id]) else { return };
+        let Self { rng, replicas, order, watchers, findings, known, .. } = self;
+        let Some(other) = rng.pick(&turn.nodes).map(|node| &replicas[&node.id]) else { return };
         if watchers.len() < WATCHERS {
-            watchers.push(Watcher::new(other, order, chance, findings));
+            watchers.push(Watcher::new(other, order, rng, findings));
         }
         watchers.retain_mut(|watcher| {
             let is_served = watcher.is_open() && turn.nodes.iter().any(|node| node.id == watcher.node);
-            if chance.one_in(if is_served { 100 } else { 20 }) {
+            if rng.one_in(if is_served { 100 } else { 20 }) {
                 watcher.resume(other, findings);
             } else if !is_served {
                 return true;
             }
-            if chance.one_in(60) {
-                watcher.sleep(turn.now, chance);
+            if rng.one_in(60) {
+                watcher.sleep(turn.now, rng);
             }
-            let goes_on = watcher.turn(turn.now, &replicas[&watcher.node], order, findings);
+            let continues = watcher.poll(turn.now, &replicas[&watcher.node], order, findings);
             *known = watcher.known().max(*known);
-            goes_on && !chance.one_in(200)
+            continues && !rng.one_in(200)
         });
     }
 }
@@ -188,7 +188,7 @@ impl Workload for Service {
             self.keep_time(turn);
         }
         self.watch(turn);
-        Duration::from_micros(self.chance.between(100, 100_000))
+        Duration::from_micros(self.rng.between(100, 100_000))
     }
 
     fn start(&mut self, node: NodeId) {
@@ -200,20 +200,20 @@ impl Workload for Service {
     fn apply(&mut self, now: Time, node: NodeId, at: ApplyContext, request: u64, command: Bytes) {
         let Self { order, holders, findings, .. } = self;
         let (replica, call) = (self.replicas.get_mut(&node).unwrap(), self.calls.get_mut(&request).unwrap());
-        let Kind::Command(asked, kept) = &mut call.kind else { panic!("{call:?} is in the log") };
+        let Kind::Command(sent, response) = &mut call.kind else { panic!("{call:?} is in the log") };
         let answer = replica.store.apply(at, Command::decode(command).unwrap());
         replica.applied += 1;
         if order.is_new(replica) {
-            for lease in order.extend(asked, &answer, &replica.store) {
+            for lease in order.extend(sent, &answer, &replica.store) {
                 holders.expired(lease, now, findings);
             }
-            holders.applied(call.asked, (asked, &answer), findings);
-            findings.count(outcome(asked, &answer));
+            holders.applied(call.sent_at, sent, &answer, findings);
+            findings.count(outcome(sent, &answer));
         }
-        order.check_answer(replica, &answer, findings);
+        order.check_response(replica, &answer, findings);
         order.check_state(replica, findings);
         if node == call.node {
-            *kept = Some(answer);
+            *response = Some(answer);
         }
     }
 
@@ -241,12 +241,12 @@ impl Workload for Service {
             Kind::Read(query, level) => {
                 let replica = &self.replicas[&call.node];
                 self.order.check_read(replica, query, &mut self.findings);
-                let least = if *level == HERE { Revision::ZERO } else { call.known };
+                let least = if *level == LOCAL_READ { Revision::ZERO } else { call.known };
                 (replica.store.contents().revision(), least)
             }
             Kind::Command(command, answer) => {
                 let answer = answer.as_ref().expect("a node applies a command before it answers");
-                self.holders.answered((call.asked, now), (command, answer), &mut self.chance);
+                self.holders.on_response(call.sent_at, now, command, answer, &mut self.rng);
                 self.is_measured |= *command == Command::MEASURE;
                 let Ok(done) = answer else { return };
                 (revision_of(done), if has_changed(done) { call.known.next() } else { call.known })
@@ -266,7 +266,7 @@ impl Workload for Service {
 
     fn outstanding(&self) -> Option<Violation> {
         let lease = self.order.model.leases.keys().next().filter(|_| self.findings.checks(ENDS))?;
-        Some(Violation { property: ENDS, what: format!("lease {lease} lives on") })
+        Some(Violation { property: ENDS, what: format!("lease {lease} has not expired") })
     }
 
     fn counts(&self) -> BTreeMap<&'static str, u64> {

@@ -15,7 +15,7 @@ use super::properties::{
     ATOMIC, BOOKMARKABLE, COMPACTED, FILTER, Findings, ORDERED, PREVIOUS, RELIABLE, RESUMABLE, UNIQUE, WOKEN,
 };
 use super::requests;
-use crate::watch::dispatcher::WAITING_MAX;
+use crate::watch::dispatcher::QUEUE_LEN_MAX;
 use crate::{Changes, Event, KeyRange, Refusal, Revision, Watch};
 
 /// A waker that records whether the watcher's task was woken.
@@ -53,14 +53,9 @@ struct Open {
 
 impl Watcher {
     /// Starts a watch on a random range, from the current, a past or a future revision.
-    pub(super) fn new(
-        replica: &Replica,
-        order: &Order,
-        chance: &mut Random,
-        findings: &mut Findings,
-    ) -> Self {
-        let (range, (_, newest)) = (requests::range(chance), order.revisions(replica));
-        let first = (!chance.one_in(4)).then(|| requests::revision(chance, newest.next()));
+    pub(super) fn new(replica: &Replica, order: &Order, rng: &mut Random, findings: &mut Findings) -> Self {
+        let (range, (_, newest)) = (requests::range(rng), order.revisions(replica).into_inner());
+        let first = (!rng.one_in(4)).then(|| requests::revision(rng, newest.next()));
         let next = first.unwrap_or(newest.next());
         findings.count(match first {
             Some(first) if first <= newest => "watches from the past",
@@ -104,19 +99,19 @@ impl Watcher {
     }
 
     /// Stops polling for up to 3 s.
-    pub(super) fn sleep(&mut self, now: Time, chance: &mut Random) {
-        self.sleeps_until = now + Duration::from_millis(chance.below(3_000));
+    pub(super) fn sleep(&mut self, now: Time, rng: &mut Random) {
+        self.sleeps_until = now + Duration::from_millis(rng.below(3_000));
     }
 
     /// Checks the watch's progress, and polls the watch if its task was woken. Returns false if the watch was rejected.
-    pub(super) fn turn(
+    pub(super) fn poll(
         &mut self,
         now: Time,
         replica: &Replica,
         order: &Order,
         findings: &mut Findings,
     ) -> bool {
-        let (node, (compacted, newest)) = (self.node, order.revisions(replica));
+        let (node, (compacted, newest)) = (self.node, order.revisions(replica).into_inner());
         self.check_progress(newest, &order.model, findings);
         let Some(open) = self.open.as_mut().filter(|_| now >= self.sleeps_until) else { return true };
         let due = order.model.changes(&self.range, self.next, newest);
@@ -124,7 +119,7 @@ impl Watcher {
             findings.require(WOKEN, due.is_empty(), || format!("node {node} has {due:?}"));
             return true;
         }
-        let overflows = std::mem::take(&mut open.is_synced) && revisions(&due).len() > WAITING_MAX;
+        let overflows = std::mem::take(&mut open.is_synced) && revisions(&due).len() > QUEUE_LEN_MAX;
         findings.count_if(overflows, "watches too slow for their queue");
         let waker = Waker::from(open.task.clone());
         match open.watch.poll_next(&mut Context::from_waker(&waker)) {
@@ -145,11 +140,11 @@ impl Watcher {
                 self.next = changes.revision.next();
             }
             Poll::Ready(Err(refusal)) => {
-                let is_true = matches!(refusal, Refusal::Compacted { asked, compacted: told }
-                    if told == compacted && (self.next..compacted).contains(&asked));
+                let is_valid = matches!(refusal, Refusal::Compacted { asked, compacted: reported }
+                    if reported == compacted && (self.next..compacted).contains(&asked));
                 let next = self.next;
                 findings
-                    .require(COMPACTED, is_true, || format!("at {next}, with {compacted} left: {refusal}"));
+                    .require(COMPACTED, is_valid, || format!("at {next}, with {compacted} left: {refusal}"));
                 findings.count("watches refused as compacted");
                 return false;
             }
@@ -161,9 +156,9 @@ impl Watcher {
         let Some(open) = &self.open else { return };
         let Some(progress) = open.watch.progress() else { return findings.count("progress withheld") };
         let unseen = model.changes(&self.range, self.next, progress);
-        let is_true = unseen.is_empty() && (open.first.prev()..=newest).contains(&progress);
-        findings.require(BOOKMARKABLE, is_true, || format!("{progress} at {newest}, before {unseen:?}"));
-        if is_true && progress >= self.next {
+        let is_valid = unseen.is_empty() && (open.first.prev()..=newest).contains(&progress);
+        findings.require(BOOKMARKABLE, is_valid, || format!("{progress} at {newest}, before {unseen:?}"));
+        if is_valid && progress >= self.next {
             findings.count("progress beyond the last change");
             self.next = progress.next();
         }
@@ -171,31 +166,32 @@ impl Watcher {
 
     /// Checks that `changes` equal the model's events. Each property covers a single aspect, so that a violation names the defect.
     fn check_changes(&self, first: Revision, changes: &Changes, model: &Model, findings: &mut Findings) {
-        let (shown, wanted) = (&changes.events, model.changes(&self.range, self.next, changes.revision));
-        let mut require = |law, holds| {
+        let (delivered, wanted) = (&changes.events, model.changes(&self.range, self.next, changes.revision));
+        let mut require = |property, holds| {
             let Self { node, range, next, .. } = self;
-            findings.require(law, holds, || {
+            findings.require(property, holds, || {
                 format!("node {node}, {range:?} at {next}: {changes:?}, not {wanted:?}")
             });
         };
-        let (at, last) = (|event: &Event| event.now.mod_revision, shown.last());
-        let places =
+        let (at, last) = (|event: &Event| event.now.mod_revision, delivered.last());
+        let positions =
             |events: &[Event]| events.iter().map(|it| (at(it), it.now.key.clone())).collect::<Vec<_>>();
-        require(FILTER, shown.iter().all(|event| self.range.contains(&event.now.key)));
-        require(ORDERED, shown.is_sorted_by_key(at) && last.map(at) == Some(changes.revision));
-        require(RESUMABLE, shown.iter().all(|event| at(event) >= first));
-        require(UNIQUE, shown.iter().all(|event| !(first..self.next).contains(&at(event))));
-        require(RELIABLE, revisions(&wanted).is_subset(&revisions(shown)));
-        let whole =
-            revisions(shown).into_iter().flat_map(|revision| model.changes(&self.range, revision, revision));
+        require(FILTER, delivered.iter().all(|event| self.range.contains(&event.now.key)));
+        require(ORDERED, delivered.is_sorted_by_key(at) && last.map(at) == Some(changes.revision));
+        require(RESUMABLE, delivered.iter().all(|event| at(event) >= first));
+        require(UNIQUE, delivered.iter().all(|event| !(first..self.next).contains(&at(event))));
+        require(RELIABLE, revisions(&wanted).is_subset(&revisions(delivered)));
+        let whole = revisions(delivered)
+            .into_iter()
+            .flat_map(|revision| model.changes(&self.range, revision, revision));
         let whole: Vec<_> = whole.collect();
-        require(ATOMIC, places(shown) == places(&whole));
-        require(PREVIOUS, places(shown) != places(&whole) || *shown == whole);
-        findings.count_if(revisions(shown).len() > 1, "several revisions shown at once");
-        findings.count_if(revisions(shown).len() < shown.len(), "revisions of several changes shown");
+        require(ATOMIC, positions(delivered) == positions(&whole));
+        require(PREVIOUS, positions(delivered) != positions(&whole) || *delivered == whole);
+        findings.count_if(revisions(delivered).len() > 1, "several revisions shown at once");
+        findings.count_if(revisions(delivered).len() < delivered.len(), "revisions of several changes shown");
         let ends_lease =
             |event: &Event| event.is_delete && event.before.as_ref().is_some_and(|it| it.lease.is_some());
-        findings.count_if(shown.iter().any(ends_lease), "deletes of leased keys shown");
+        findings.count_if(delivered.iter().any(ends_lease), "deletes of leased keys shown");
     }
 
     /// Returns the latest revision that the watcher knows to be committed. A revision that was only requested may not exist yet.

@@ -22,7 +22,7 @@ impl Transaction {
         // A single operation cannot conflict.
         let mut outcomes =
             [&self.success, &self.failure].into_iter().filter(|operations| operations.len() > 1);
-        outcomes.try_for_each(|operations| Changes::of(operations).map(drop))
+        outcomes.try_for_each(|operations| WriteSet::of(operations).map(drop))
     }
 }
 
@@ -34,31 +34,31 @@ fn check_length(transaction: Branches<'_>, left: usize) -> Result<(), Refusal> {
     if most > left {
         return Err(Refusal::TooLong { max: PARTS_MAX });
     }
-    if conditions.iter().any(|condition| names_no_key(&condition.range)) {
+    if conditions.iter().any(|condition| is_empty_key(&condition.range)) {
         return Err(Refusal::EmptyKey);
     }
     steps(success).chain(steps(failure)).try_for_each(|step| match step {
         Step::Transaction(inner) => check_length(inner, left - most),
         Step::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
-        Step::Delete(delete) if names_no_key(&delete.range) => Err(Refusal::EmptyKey),
-        Step::Range(query) if names_no_key(&query.range) => Err(Refusal::EmptyKey),
+        Step::Delete(delete) if is_empty_key(&delete.range) => Err(Refusal::EmptyKey),
+        Step::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
         _ => Ok(()),
     })
 }
 
 /// Returns true if `range` consists of only the empty key.
-pub(crate) fn names_no_key(range: &KeyRange) -> bool {
+pub(crate) fn is_empty_key(range: &KeyRange) -> bool {
     range.start.is_empty() && range.end == End::Start
 }
 
 /// The keys that a branch puts and deletes.
 #[derive(Default)]
-struct Changes<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Deletes<'a>,
 }
 
-impl<'a> Changes<'a> {
+impl<'a> WriteSet<'a> {
     /// Collects the writes of `operations`. Fails if a key is put twice, or both put and deleted.
     fn of(operations: &'a [Operation]) -> Result<Self, Refusal> {
         let mut changes = Self::default();
@@ -71,12 +71,12 @@ impl<'a> Changes<'a> {
             if let Step::Transaction(inner) = step {
                 let (success, failure) = (Self::of(inner.success)?, Self::of(inner.failure)?);
                 // Only 1 branch is executed, so both branches may put the same key.
-                let (puts, _) = united(success.puts, failure.puts);
+                let (puts, _) = union(success.puts, failure.puts);
                 if changes.deletes.contain_any(&puts) {
                     return Err(Refusal::ChangedTwice);
                 }
-                let (puts, are_apart) = united(std::mem::take(&mut changes.puts), puts);
-                if !are_apart {
+                let (puts, are_disjoint) = union(std::mem::take(&mut changes.puts), puts);
+                if !are_disjoint {
                     return Err(Refusal::ChangedTwice);
                 }
                 changes.puts = puts;
@@ -100,12 +100,12 @@ impl<'a> Changes<'a> {
 
 /// Returns the union of 2 sets, and whether they were disjoint. Moves the smaller set into the larger set, so that each key moves only a few
 /// times at any nesting depth.
-fn united<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&'a [u8]>, bool) {
+fn union<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&'a [u8]>, bool) {
     let (mut larger, smaller) = if one.len() < other.len() { (other, one) } else { (one, other) };
     let all = larger.len() + smaller.len();
     larger.extend(smaller);
-    let are_apart = larger.len() == all;
-    (larger, are_apart)
+    let are_disjoint = larger.len() == all;
+    (larger, are_disjoint)
 }
 
 /// The deleted keys: single keys, and disjoint ranges by start key. An end of `None` is unbounded.
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_changed_in_one_way() {
+    fn check_rejects_conflicting_writes_to_a_key() {
         let twice = Err(Refusal::ChangedTwice);
         let new = Transaction::new;
         assert_eq!(new().then(put("a")).then(put("a")).check(), twice);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn deletes_are_one_however_they_overlap() {
+    fn delete_ranges_overlapping_are_merged() {
         let ranges = [("d", "f"), ("a", "b"), ("m", "p"), ("b", "d"), ("e", "n")];
         let ranges = ranges.map(|(start, end)| KeyRange::between(start, end));
         let mut deletes = Deletes::default();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_only_so_long_and_so_deep() {
+    fn check_rejects_too_long_or_too_deep_transaction() {
         let long =
             |count: usize| (0..count).fold(Transaction::new(), |all, _| all.when(Condition::missing("a")));
         assert_eq!(long(PARTS_MAX).check(), Ok(()));

@@ -55,7 +55,7 @@ mod tests {
     use crate::{Delete, Put, RangeQuery};
 
     #[test]
-    fn each_operation_at_each_depth_is_seen_in_both_outcomes() {
+    fn touches_cover_both_branches_at_every_depth() {
         let read = |key: &'static str| Touch::Read(key.into());
         let write = |key: &'static str| Touch::Write(key.into());
         let innermost = Transaction::new().when(Condition::missing("a")).otherwise(Put::new("b", ""));

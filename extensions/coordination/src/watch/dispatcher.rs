@@ -12,21 +12,21 @@ use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::revision::Revision;
-use crate::watch::index::{Interests, WatchId};
+use crate::watch::index::{WatchId, WatchIndex};
 
 /// A revision with its events.
-pub(super) type Changed = (Revision, Arc<[Event]>);
+pub(super) type RevisionEvents = (Revision, Arc<[Event]>);
 
 /// Maximum number of revisions queued per watch. On overflow, the queue is freed and the watch catches up from the history.
-pub(crate) const WAITING_MAX: usize = if cfg!(test) { 3 } else { 1000 };
+pub(crate) const QUEUE_LEN_MAX: usize = if cfg!(test) { 3 } else { 1000 };
 
 /// The registry of a store's watches, with a copy of the history for watches that are behind.
 #[derive(Debug)]
-pub(crate) struct Hub {
+pub(crate) struct Dispatcher {
     state: Mutex<State>,
 }
 
-impl Default for Hub {
+impl Default for Dispatcher {
     fn default() -> Self {
         Self { state: Mutex::new(State { revision: Revision::FIRST, ..State::default() }) }
     }
@@ -38,7 +38,7 @@ pub(super) struct State {
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
     pub(super) changes: History,
-    interests: Interests,
+    index: WatchIndex,
     inboxes: HashMap<WatchId, Arc<Inbox>, BuildHasherDefault<IdHasher>>,
     newest: WatchId,
 }
@@ -64,14 +64,14 @@ impl Hasher for IdHasher {
 /// The pending changes and waker of a watch. Locked either under the dispatcher's lock, or briefly by the watch.
 #[derive(Default, Debug)]
 pub(super) struct Inbox {
-    pub(super) waiting: Mutex<Waiting>,
+    pub(super) pending: Mutex<PendingChanges>,
     pub(super) waker: AtomicWaker,
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingChanges {
     /// Undelivered revisions that match the watch.
-    pub(super) queue: VecDeque<Changed>,
+    pub(super) queue: VecDeque<RevisionEvents>,
     /// If set, the watch must catch up from the history, starting at this revision. The queue stays empty meanwhile.
     pub(super) behind_from: Option<Revision>,
 }
@@ -81,24 +81,24 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Hub {
+impl Dispatcher {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
 
     /// Dispatches the revisions that `contents` has gained since the last call.
-    pub(crate) fn follow(&self, contents: &Contents) {
+    pub(crate) fn dispatch(&self, contents: &Contents) {
         let mut state = self.state();
         state.compacted = contents.compacted();
         for (revision, events) in contents.changes_from(state.revision.next()) {
-            for id in state.interests.of(events) {
+            for id in state.index.matching(events) {
                 if let Some(inbox) = state.inboxes.get(&id) {
                     inbox.receive((revision, events.clone()));
                 }
             }
         }
         state.revision = contents.revision();
-        state.changes.follow(contents.history());
+        state.changes.catch_up_to(contents.history());
     }
 
     /// Switches to the history of a restored snapshot. Each watch catches up from its current position.
@@ -111,11 +111,11 @@ impl Hub {
             return;
         }
         for inbox in state.inboxes.values() {
-            let mut waiting = lock(&inbox.waiting);
-            let first = waiting.queue.front().map_or(next, |(revision, _)| *revision);
-            waiting.behind_from.get_or_insert(first);
-            waiting.queue.clear();
-            drop(waiting);
+            let mut pending = lock(&inbox.pending);
+            let first = pending.queue.front().map_or(next, |(revision, _)| *revision);
+            pending.behind_from.get_or_insert(first);
+            pending.queue.clear();
+            drop(pending);
             inbox.waker.wake();
         }
     }
@@ -126,41 +126,41 @@ impl Hub {
         state.newest += 1;
         let (id, inbox) = (state.newest, Arc::<Inbox>::default());
         if first <= state.revision {
-            lock(&inbox.waiting).behind_from = Some(first);
+            lock(&inbox.pending).behind_from = Some(first);
         }
-        state.interests.add(id, range);
+        state.index.add(id, range);
         state.inboxes.insert(id, inbox.clone());
         (id, inbox)
     }
 
     pub(super) fn remove(&self, id: WatchId, range: &KeyRange) {
         let mut state = self.state();
-        state.interests.remove(id, range);
+        state.index.remove(id, range);
         state.inboxes.remove(&id);
     }
 }
 
 impl Inbox {
-    fn receive(&self, changed: Changed) {
-        let mut waiting = lock(&self.waiting);
-        if waiting.behind_from.is_some() {
+    fn receive(&self, changed: RevisionEvents) {
+        let mut pending = lock(&self.pending);
+        if pending.behind_from.is_some() {
             return; // the watch will read this revision from the history
         }
         // The first queued revision has already woken the watch, which drains the whole queue.
-        let is_woken = !waiting.queue.is_empty();
-        if waiting.queue.len() == WAITING_MAX {
-            waiting.behind_from = waiting.queue.front().map(|(revision, _)| *revision);
+        let is_woken = !pending.queue.is_empty();
+        if pending.queue.len() == QUEUE_LEN_MAX {
+            pending.behind_from = pending.queue.front().map(|(revision, _)| *revision);
             if mutated("watch/full-queue-dropped") {
-                waiting.behind_from = Some(changed.0);
+                pending.behind_from = Some(changed.0);
             }
-            waiting.queue = VecDeque::new();
+            pending.queue = VecDeque::new();
         } else {
-            waiting.queue.push_back(changed);
+            pending.queue.push_back(changed);
             if mutated("watch/newest-first") {
-                waiting.queue.rotate_right(1);
+                pending.queue.rotate_right(1);
             }
         }
-        drop(waiting);
+        drop(pending);
         if mutated("watch/nobody-woken") {
             return;
         }

@@ -12,7 +12,7 @@ pub(super) type WatchId = u64;
 
 /// An index of watches by key range. Most watches cover a single key or a prefix, and are found by hash lookup. Other ranges are scanned.
 #[derive(Default, Debug)]
-pub(super) struct Interests {
+pub(super) struct WatchIndex {
     keys: HashMap<Bytes, BTreeSet<WatchId>>,
     prefixes: HashMap<Bytes, BTreeSet<WatchId>>,
     /// The number of watched prefixes of each length.
@@ -20,7 +20,7 @@ pub(super) struct Interests {
     others: BTreeMap<WatchId, KeyRange>,
 }
 
-impl Interests {
+impl WatchIndex {
     pub(super) fn add(&mut self, id: WatchId, range: &KeyRange) {
         if range.end == End::Start {
             self.keys.entry(range.start.clone()).or_default().insert(id);
@@ -51,8 +51,8 @@ impl Interests {
     }
 
     /// Returns the IDs of the watches that match any of `events`, sorted and without duplicates.
-    pub(super) fn of(&self, events: &[Event]) -> Vec<WatchId> {
-        let (mut found, mut different) = (Vec::new(), 0);
+    pub(super) fn matching(&self, events: &[Event]) -> Vec<WatchId> {
+        let (mut found, mut distinct) = (Vec::new(), 0);
         for key in events.iter().map(|event| &event.now.key[..]) {
             found.extend(self.keys.get(key).into_iter().flatten());
             for length in self.lengths.keys().take_while(|length| **length <= key.len()) {
@@ -60,17 +60,17 @@ impl Interests {
             }
             found.extend(self.others.iter().filter(|(_, range)| range.contains(key)).map(|(id, _)| id));
             // Deduplicate early, because many events may match the same watches.
-            if found.len() > 2 * different {
-                different = sort_out(&mut found);
+            if found.len() > 2 * distinct {
+                distinct = sort_and_dedup(&mut found);
             }
         }
-        sort_out(&mut found);
+        sort_and_dedup(&mut found);
         found
     }
 }
 
 /// Sorts and deduplicates `watches`, and returns the new length.
-fn sort_out(watches: &mut Vec<WatchId>) -> usize {
+fn sort_and_dedup(watches: &mut Vec<WatchId>) -> usize {
     watches.sort_unstable();
     watches.dedup();
     watches.len()

@@ -15,7 +15,7 @@ use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
-use crate::watch::dispatcher::{Changed, Hub, Inbox, lock};
+use crate::watch::dispatcher::{Dispatcher, Inbox, RevisionEvents, lock};
 use crate::watch::index::WatchId;
 
 /// Maximum number of matching revisions that a watch reads from the history per batch.
@@ -49,7 +49,7 @@ const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 /// node's applied state, which may lag. A slow watch delays neither writes nor other watches. It needs no growing buffer, because it catches
 /// up from the history.
 #[derive(Clone, Default, Debug)]
-pub struct Watches(Arc<Hub>);
+pub struct Watches(Arc<Dispatcher>);
 
 impl Watches {
     /// Watches `range`, starting at revision `first`, or with the next change that this node applies if `first` is `None`.
@@ -59,7 +59,7 @@ impl Watches {
         let range = range.into();
         let first = first.unwrap_or_else(|| self.0.state().revision.next());
         let (id, inbox) = self.0.register(&range, first);
-        Watch { hub: self.0.clone(), id, range, first, inbox }
+        Watch { dispatcher: self.0.clone(), id, range, first, inbox }
     }
 
     /// Returns the revision that this node has applied. A watch from the next revision sees every later change.
@@ -67,8 +67,8 @@ impl Watches {
         self.0.state().revision
     }
 
-    pub(crate) fn follow(&self, contents: &Contents) {
-        self.0.follow(contents);
+    pub(crate) fn dispatch(&self, contents: &Contents) {
+        self.0.dispatch(contents);
     }
 
     pub(crate) fn reset(&self, contents: &Contents) {
@@ -79,7 +79,7 @@ impl Watches {
 /// A watch on a key range, active until it is dropped.
 #[derive(Debug)]
 pub struct Watch {
-    hub: Arc<Hub>,
+    dispatcher: Arc<Dispatcher>,
     id: WatchId,
     range: KeyRange,
     /// The first revision to deliver.
@@ -111,12 +111,12 @@ impl Watch {
         self.inbox.waker.register(cx.waker());
         loop {
             let changed: Vec<_> = {
-                let mut waiting = lock(&self.inbox.waiting);
-                match waiting.behind_from {
-                    None if waiting.queue.is_empty() => return Poll::Pending,
-                    None => waiting.queue.drain(..).collect(),
+                let mut pending = lock(&self.inbox.pending);
+                match pending.behind_from {
+                    None if pending.queue.is_empty() => return Poll::Pending,
+                    None => pending.queue.drain(..).collect(),
                     Some(first) => {
-                        drop(waiting);
+                        drop(pending);
                         self.read_history(first)?
                     }
                 }
@@ -127,7 +127,7 @@ impl Watch {
             };
             let mut events = Vec::with_capacity(changed.len());
             for (_, all) in &changed {
-                events.extend(all.iter().filter(|event| self.shows(event)).cloned());
+                events.extend(all.iter().filter(|event| self.matches(event)).cloned());
             }
             if mutated("watch/revision-cut-short") {
                 events.truncate(2);
@@ -138,7 +138,7 @@ impl Watch {
         }
     }
 
-    fn shows(&self, event: &Event) -> bool {
+    fn matches(&self, event: &Event) -> bool {
         let mut has_begun = event.now.mod_revision >= self.first;
         has_begun |= mutated("watch/begins-at-once");
         let mut is_watched = self.range.contains(&event.now.key);
@@ -148,34 +148,34 @@ impl Watch {
 
     /// Returns the revision up to which all changes were delivered, or `None` while changes are pending.
     pub fn progress(&self) -> Option<Revision> {
-        let state = self.hub.state();
-        let waiting = lock(&self.inbox.waiting);
-        let mut is_done = waiting.behind_from.is_none() && waiting.queue.is_empty();
+        let state = self.dispatcher.state();
+        let pending = lock(&self.inbox.pending);
+        let mut is_done = pending.behind_from.is_none() && pending.queue.is_empty();
         if mutated("watch/progress-overtakes") {
-            is_done = waiting.behind_from.is_none();
+            is_done = pending.behind_from.is_none();
         }
         Some(state.revision).filter(|revision| is_done && *revision >= self.first.prev())
     }
 
     /// Reads a batch of matching revisions from the history. Once the watch has caught up, the dispatcher queues further revisions for it.
-    fn read_history(&self, first: Revision) -> Result<Vec<Changed>, Refusal> {
+    fn read_history(&self, first: Revision) -> Result<Vec<RevisionEvents>, Refusal> {
         let first = first.max(self.first);
         let (changes, newest, compacted) = {
-            let state = self.hub.state();
+            let state = self.dispatcher.state();
             (state.changes.clone(), state.revision, state.compacted)
         };
-        let mut is_gone = first < compacted;
-        is_gone &= !mutated("watch/compaction-unnoticed");
+        let mut is_compacted = first < compacted;
+        is_compacted &= !mutated("watch/compaction-unnoticed");
         if mutated("watch/refused-at-the-compaction") {
-            is_gone = first <= compacted;
+            is_compacted = first <= compacted;
         }
-        if is_gone {
+        if is_compacted {
             return Err(Refusal::Compacted { asked: first, compacted });
         }
-        let concerns = |events: &[Event]| events.iter().any(|event| self.range.contains(&event.now.key));
+        let is_match = |events: &[Event]| events.iter().any(|event| self.range.contains(&event.now.key));
         let (mut found, mut read_upto) = (Vec::new(), newest);
         for (scanned, (revision, events)) in (1..).zip(changes.since(first)) {
-            if concerns(events) {
+            if is_match(events) {
                 found.push((revision, events.clone()));
             }
             if found.len() == READ_MAX || scanned == SCANNED_MAX {
@@ -184,11 +184,11 @@ impl Watch {
             }
         }
         // Hold the dispatcher's lock, so that no revision is lost between the history and the queue.
-        let state = self.hub.state();
-        let mut waiting = lock(&self.inbox.waiting);
-        waiting.behind_from = Some(read_upto.next()).filter(|_| read_upto < state.revision);
+        let state = self.dispatcher.state();
+        let mut pending = lock(&self.inbox.pending);
+        pending.behind_from = Some(read_upto.next()).filter(|_| read_upto < state.revision);
         if mutated("watch/history-read-twice") {
-            waiting.behind_from = waiting.behind_from.map(Revision::prev);
+            pending.behind_from = pending.behind_from.map(Revision::prev);
         }
         Ok(found)
     }
@@ -196,6 +196,6 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.hub.remove(self.id, &self.range);
+        self.dispatcher.remove(self.id, &self.range);
     }
 }

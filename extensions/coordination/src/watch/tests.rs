@@ -43,10 +43,10 @@ struct Watcher {
 impl Watcher {
     fn receive(&mut self, compacted: Revision) {
         // A watch that reads the history may wake itself and return `Pending`, so poll repeatedly.
-        let mut turns_left = 20;
-        while turns_left > 0 {
+        let mut polls_left = 20;
+        while polls_left > 0 {
             let Some(received) = self.watch.next().now_or_never() else {
-                turns_left -= 1;
+                polls_left -= 1;
                 continue;
             };
             match received {
@@ -71,10 +71,10 @@ impl Watcher {
 
     /// Checks that the delivered events are a prefix of the expected events, and complete up to the reported progress.
     fn check(&self, history: &[Event]) {
-        let concerns = |event: &&Event| {
+        let is_match = |event: &&Event| {
             event.now.mod_revision >= self.watch.first && self.watch.range.contains(&event.now.key)
         };
-        let wanted: Vec<_> = history.iter().filter(concerns).cloned().collect();
+        let wanted: Vec<_> = history.iter().filter(is_match).cloned().collect();
         assert_eq!(self.seen, wanted[..self.seen.len()], "in order, each once");
         let next = wanted.get(self.seen.len()).map(|event| event.now.mod_revision);
         let last = self.seen.last().map(|event| event.now.mod_revision);
@@ -91,7 +91,7 @@ fn apply(store: &mut Store, index: u64, command: Command) {
 
 proptest! {
     #[test]
-    fn a_watch_sees_every_change_once_in_order(steps in vec(step(), 1..60)) {
+    fn watch_delivers_every_change_once_in_order(steps in vec(step(), 1..60)) {
         let (mut store, mut watchers, mut history) = (Store::default(), Vec::<Watcher>::new(), Vec::new());
         for (index, step) in (1..).zip(steps) {
             let newest = store.contents().revision();
@@ -134,7 +134,7 @@ proptest! {
 }
 
 #[test]
-fn a_watch_wakes_its_task_and_a_dropped_one_is_forgotten() {
+fn watch_wakes_on_change_and_unregisters_on_drop() {
     let mut store = Store::default();
     let watches = store.watches();
     let mut watch = watches.watch("a", None);
@@ -152,7 +152,7 @@ fn a_watch_wakes_its_task_and_a_dropped_one_is_forgotten() {
 }
 
 #[test]
-fn a_watch_of_a_new_store_has_seen_all_there_is() {
+fn watch_on_new_store_reports_first_revision_as_progress() {
     let watches = Store::default().watches();
     assert_eq!(watches.revision(), Revision::FIRST);
     let from_now = watches.watch("a", None);

@@ -15,7 +15,7 @@ fn write(value: &'static str) -> Transaction {
     Transaction::new().then(Put::new("report", value))
 }
 
-pub(crate) async fn who_asks_for_a_lock_first_has_it_first<E: Engine>() {
+pub(crate) async fn lock_contended_is_granted_in_request_order<E: Engine>() {
     let [a, b, c] = cluster::<E>(&LocalNetwork::new());
     let first = a.lock("l").await.unwrap();
     let second = tokio::spawn({
@@ -37,7 +37,7 @@ pub(crate) async fn who_asks_for_a_lock_first_has_it_first<E: Engine>() {
 }
 
 /// A partitioned holder cannot renew its lease, and considers the lock lost before the next holder acquires it.
-pub(crate) async fn a_lock_is_lost_before_another_one_holds_it<E: Engine>() {
+pub(crate) async fn lock_of_partitioned_holder_is_lost_before_next_grant<E: Engine>() {
     let network = LocalNetwork::new();
     let [a, b, _c] = cluster::<E>(&network);
     let lock = a.lease(SHORT).await.unwrap().lock("l").await.unwrap();
@@ -62,7 +62,7 @@ pub(crate) async fn a_lock_is_lost_before_another_one_holds_it<E: Engine>() {
 }
 
 /// The lease is revoked without the holder noticing, as if the holder had been paused.
-pub(crate) async fn a_holder_that_was_paused_changes_nothing<E: Engine>() {
+pub(crate) async fn lock_holder_with_revoked_lease_cannot_write<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
     let lock = a.lease(LONG).await.unwrap().lock("l").await.unwrap();
     lock.transaction(write("a")).await.unwrap();
@@ -76,7 +76,7 @@ pub(crate) async fn a_holder_that_was_paused_changes_nothing<E: Engine>() {
     assert_eq!(b.get("report").await.unwrap().unwrap().value, "a");
 }
 
-pub(crate) async fn a_dropped_future_leaves_no_key_in_the_queue<E: Engine>() {
+pub(crate) async fn lock_future_dropped_leaves_no_queue_key<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
     let held = a.lock("l").await.unwrap();
     let lease = b.lease(LONG).await.unwrap();
@@ -94,7 +94,7 @@ pub(crate) async fn a_dropped_future_leaves_no_key_in_the_queue<E: Engine>() {
     lease.lock("l").await.unwrap();
 }
 
-pub(crate) async fn a_leader_proclaims_resigns_and_is_succeeded<E: Engine>() {
+pub(crate) async fn election_leader_resigns_and_next_candidate_leads<E: Engine>() {
     let [a, b, c] = cluster::<E>(&LocalNetwork::new());
     let mut leaders = c.observe_leader("e");
     assert_eq!(leaders.next().await.unwrap(), None);
@@ -113,7 +113,7 @@ pub(crate) async fn a_leader_proclaims_resigns_and_is_succeeded<E: Engine>() {
     assert_eq!(leaders.next().await.unwrap(), None);
 }
 
-pub(crate) async fn a_lease_outlasts_its_ttl_while_it_is_renewed<E: Engine>() {
+pub(crate) async fn lease_renewed_outlives_its_ttl<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
     // An overloaded machine may lose a short lease. Retry with a new lease.
     loop {
@@ -132,7 +132,7 @@ pub(crate) async fn a_lease_outlasts_its_ttl_while_it_is_renewed<E: Engine>() {
     }
 }
 
-pub(crate) async fn a_lock_whose_key_was_deleted_is_lost<E: Engine>() {
+pub(crate) async fn lock_with_deleted_key_is_lost<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
     let lock = a.lock("l").await.unwrap();
     let ((), deleted) = tokio::join!(lock.lost(), b.delete(KeyRange::prefix("l/")));

@@ -14,16 +14,16 @@ use tokio::time::{sleep, timeout};
 
 /// Generates a test for each listed function and each engine, with a timeout of 2 minutes.
 macro_rules! on_every_engine {
-    ($($chapter:ident { $($test:ident),+ $(,)? })+) => {
-        on_every_engine!(raft, quorate::Raft: $($chapter { $($test),+ })+);
-        on_every_engine!(multi_paxos, paxos::MultiPaxos: $($chapter { $($test),+ })+);
-        on_every_engine!(leaderless_paxos, paxos::Paxos: $($chapter { $($test),+ })+);
+    ($($module:ident { $($test:ident),+ $(,)? })+) => {
+        on_every_engine!(raft, quorate::Raft: $($module { $($test),+ })+);
+        on_every_engine!(multi_paxos, paxos::MultiPaxos: $($module { $($test),+ })+);
+        on_every_engine!(leaderless_paxos, paxos::Paxos: $($module { $($test),+ })+);
     };
-    ($name:ident, $engine:ty: $($chapter:ident { $($test:ident),+ })+) => {
+    ($name:ident, $engine:ty: $($module:ident { $($test:ident),+ })+) => {
         mod $name {
             $($(#[test]
             fn $test() {
-                super::run(super::$chapter::$test::<$engine>());
+                super::run(super::$module::$test::<$engine>());
             })+)+
         }
     };
@@ -31,25 +31,25 @@ macro_rules! on_every_engine {
 
 on_every_engine! {
     members {
-        any_member_takes_any_request,
-        a_restarted_member_misses_nothing,
-        a_member_that_stops_says_so_to_those_who_watch,
-        time_passes_if_only_one_member_sees_to_it,
+        requests_on_any_member_succeed,
+        watch_on_restarted_member_misses_no_change,
+        watch_on_stopped_member_returns_error,
+        lease_expires_when_only_a_follower_ticks,
     }
     guards {
-        who_asks_for_a_lock_first_has_it_first,
-        a_lock_is_lost_before_another_one_holds_it,
-        a_holder_that_was_paused_changes_nothing,
-        a_dropped_future_leaves_no_key_in_the_queue,
-        a_leader_proclaims_resigns_and_is_succeeded,
-        a_lease_outlasts_its_ttl_while_it_is_renewed,
-        a_lock_whose_key_was_deleted_is_lost,
+        lock_contended_is_granted_in_request_order,
+        lock_of_partitioned_holder_is_lost_before_next_grant,
+        lock_holder_with_revoked_lease_cannot_write,
+        lock_future_dropped_leaves_no_queue_key,
+        election_leader_resigns_and_next_candidate_leads,
+        lease_renewed_outlives_its_ttl,
+        lock_with_deleted_key_is_lost,
     }
 }
 
 fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { timeout(Duration::from_secs(120), test).await.expect("it ends in time") });
+    runtime.block_on(async { timeout(Duration::from_secs(120), test).await.expect("the test timed out") });
 }
 
 /// Starts node `id` of a 3-node cluster.

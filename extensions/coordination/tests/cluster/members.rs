@@ -7,7 +7,7 @@ use quorate_coordination::{
 
 use crate::{cluster, start, until_count};
 
-pub(crate) async fn any_member_takes_any_request<E: Engine>() {
+pub(crate) async fn requests_on_any_member_succeed<E: Engine>() {
     let [a, b, c] = cluster::<E>(&LocalNetwork::new());
     let mut changes = c.watch(KeyRange::prefix("k"), None).await.unwrap();
     let mut value = a.observe("k1");
@@ -31,21 +31,21 @@ pub(crate) async fn any_member_takes_any_request<E: Engine>() {
     assert_eq!(future, Err(Error::Refused(Refusal::Future { asked: Revision(9), newest: Revision(5) })));
 }
 
-fn log(folder: &std::path::Path) -> impl LogStorage + use<> {
+fn log(directory: &std::path::Path) -> impl LogStorage + use<> {
     let options = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
-    FileLog::open_with(folder, options).unwrap()
+    FileLog::open_with(directory, options).unwrap()
 }
 
-pub(crate) async fn a_restarted_member_misses_nothing<E: Engine>() {
-    let (network, folder) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+pub(crate) async fn watch_on_restarted_member_misses_no_change<E: Engine>() {
+    let (network, directory) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let [b, c] = [2, 3].map(|id| start::<E>(&network, id, MemoryLog::new()));
     let [b, _c] = [b, c].map(|node| Coordination::new(node).unwrap());
-    let a = start::<E>(&network, 1, log(folder.path()));
+    let a = start::<E>(&network, 1, log(directory.path()));
     let first = Coordination::new(a.clone()).unwrap().put("a", "1").await.unwrap();
     a.shutdown().await;
     drop(a);
     b.put("a", "2").await.unwrap();
-    let a = Coordination::new(start::<E>(&network, 1, log(folder.path()))).unwrap();
+    let a = Coordination::new(start::<E>(&network, 1, log(directory.path()))).unwrap();
     let mut changes = a.watch("a", Some(first)).await.unwrap();
     let mut values = Vec::new();
     while values.len() < 2 {
@@ -56,7 +56,7 @@ pub(crate) async fn a_restarted_member_misses_nothing<E: Engine>() {
     lock.release().await.unwrap();
 }
 
-pub(crate) async fn a_member_that_stops_says_so_to_those_who_watch<E: Engine>() {
+pub(crate) async fn watch_on_stopped_member_returns_error<E: Engine>() {
     let [a, _b, _c] = cluster::<E>(&LocalNetwork::new());
     let mut changes = a.watch("a", None).await.unwrap();
     let (stopped, ()) = tokio::join!(changes.next(), a.node().shutdown());
@@ -65,7 +65,7 @@ pub(crate) async fn a_member_that_stops_says_so_to_those_who_watch<E: Engine>() 
     assert!(a.put("a", "1").await.is_err());
 }
 
-pub(crate) async fn time_passes_if_only_one_member_sees_to_it<E: Engine>() {
+pub(crate) async fn lease_expires_when_only_a_follower_ticks<E: Engine>() {
     let network = LocalNetwork::new();
     let nodes = [1, 2, 3].map(|id| start::<E>(&network, id, MemoryLog::new()));
     while nodes[0].propose(Command::Tick).await.is_err() {}

@@ -13,10 +13,10 @@ use crate::{Failure, now, process};
 
 pub(crate) const FOUND: &str = "found";
 pub(crate) const READ: &str = "read";
-pub(crate) const CALM: &str = "calm";
+pub(crate) const ALL_ALIVE: &str = "all-alive";
 pub(crate) const SUSPECTED: &str = "suspected";
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The time of each event, in seconds since the Unix epoch.
 type Events = watch::Sender<BTreeMap<&'static str, f64>>;
@@ -38,31 +38,33 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
         Ok(())
     };
     let serve = async {
-        let place = discovery.assignment().await?;
-        let builder = Node::builder("bench", place.node, place.members, Sum::default())
+        let assignment = discovery.assignment().await?;
+        let builder = Node::builder("bench", assignment.node, assignment.members, Sum::default())
             .engine::<Raft>()
             .storage(FileLog::open_with_config(data, FileLogConfig::default().segment_bytes(1 << 20))?)
-            .transport(Tcp::listen(&public).await?.with_peers(place.node, place.peers).with_secret(secret));
-        let node = if place.joins { builder.join() } else { builder }.start()?;
+            .transport(
+                Tcp::listen(&public).await?.with_peers(assignment.node, assignment.peers).with_secret(secret),
+            );
+        let node = if assignment.joins { builder.join() } else { builder }.start()?;
         discovery.follow(&node).await;
         while node.read(|_| ()).await.is_err() {
             sleep(Duration::from_millis(20)).await;
         }
         happened(READ);
-        let _ = events.subscribe().wait_for(|events| events.contains_key(CALM)).await;
+        let _ = events.subscribe().wait_for(|events| events.contains_key(ALL_ALIVE)).await;
         until(&discovery, |machines| !all_alive(machines)).await;
         happened(SUSPECTED);
         Ok::<_, Failure>(node)
     };
     let answer = async {
-        let mut orders = process::orders();
-        while let Some(event) = orders.recv().await {
-            if event == CALM {
-                timeout(PATIENCE, until(&discovery, all_alive)).await?;
-                happened(CALM);
+        let mut requests = process::orders();
+        while let Some(event) = requests.recv().await {
+            if event == ALL_ALIVE {
+                timeout(TIMEOUT, until(&discovery, all_alive)).await?;
+                happened(ALL_ALIVE);
             }
             let mut events = events.subscribe();
-            let events = timeout(PATIENCE, events.wait_for(|events| events.contains_key(&*event))).await;
+            let events = timeout(TIMEOUT, events.wait_for(|events| events.contains_key(&*event))).await;
             process::answer(events.map_err(|_| format!("never {event}"))??[&*event]);
         }
         Err::<(), Failure>("the benchmark has ended".into())
@@ -70,8 +72,8 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     tokio::try_join!(found, serve, answer).map(drop)
 }
 
-async fn until(discovery: &Discovery, is_so: impl Fn(&[Machine]) -> bool) {
-    while !is_so(&discovery.machines()) {
+async fn until(discovery: &Discovery, condition: impl Fn(&[Machine]) -> bool) {
+    while !condition(&discovery.machines()) {
         sleep(Duration::from_millis(50)).await;
     }
 }

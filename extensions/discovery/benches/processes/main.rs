@@ -55,7 +55,7 @@ fn now() -> f64 {
 
 /// Runs a single round, and returns the table's 5 columns in seconds.
 fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
-    let (folder, mut rng) = (tempfile::tempdir()?, StdRng::seed_from_u64(seed));
+    let (directory, mut rng) = (tempfile::tempdir()?, StdRng::seed_from_u64(seed));
     let mut ports: Vec<Ports> =
         (0..machines).map(|_| free_ports()).map(|[own, public]| Ports { own, public }).collect();
     let _relay = Relay::start(&ports, seed)?;
@@ -64,7 +64,7 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
     let (mut processes, mut started) = (Vec::new(), 0.0);
     for Ports { own, public } in ports {
         sleep(Duration::from_millis(rng.random_range(0..4000) / machines as u64));
-        let data = folder.path().join(own.to_string()).display().to_string();
+        let data = directory.path().join(own.to_string()).display().to_string();
         started = now();
         processes.push(Process::start([
             machines.to_string(),
@@ -83,7 +83,7 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
     let [_, found] = when(&mut processes, machine::FOUND)?;
     let [formed, read] = when(&mut processes, machine::READ)?;
     // Wait until no machine is suspected, so that the next suspicion is caused by the kill.
-    when(&mut processes, machine::CALM)?;
+    when(&mut processes, machine::ALL_ALIVE)?;
     let killed = now();
     drop(processes.swap_remove(rng.random_range(0..machines)));
     let [first, last] = when(&mut processes, machine::SUSPECTED)?;

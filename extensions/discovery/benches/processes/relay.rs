@@ -30,14 +30,14 @@ impl Relay {
         let bind = |it: &Ports| Ok((it.own, runtime.block_on(UdpSocket::bind(("127.0.0.1", it.public)))?));
         let sockets = Arc::new(machines.iter().map(bind).collect::<Result<BTreeMap<_, _>, Failure>>()?);
         for (at, machine) in (0..).zip(machines) {
-            runtime.spawn(carry_to(machine.own, sockets.clone(), StdRng::seed_from_u64(seed << 16 | at)));
+            runtime.spawn(forward_to(machine.own, sockets.clone(), StdRng::seed_from_u64(seed << 16 | at)));
         }
         Ok(Self { _runtime: runtime })
     }
 }
 
 /// Forwards datagrams to the port `own`. Each datagram is sent from its sender's public port, so that replies also pass through the relay.
-async fn carry_to(own: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
+async fn forward_to(own: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
     let mut buffer = vec![0; 1 << 16];
     loop {
         if let Ok((len, from)) = sockets[&own].recv_from(&mut buffer).await

@@ -108,8 +108,8 @@ impl Autopilot {
     /// Records the current state of the members and of gossip. Followers also call this, so that a new leader need not restart its timers.
     pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
         // After a gap, such as a process pause, the node cannot know which peers were connected, so the timers restart.
-        let has_watched = now <= self.now + task::UNWATCHED_MAX;
-        let since = |node| self.disconnected.get(&node).copied().filter(|_| has_watched).unwrap_or(now);
+        let is_continuous = now <= self.now + task::POLL_GAP_MAX;
+        let since = |node| self.disconnected.get(&node).copied().filter(|_| is_continuous).unwrap_or(now);
         let away = members.iter().filter(|member| !member.is_connected);
         self.disconnected = away.map(|member| (member.node, since(member.node))).collect();
         self.failed.retain(|(_, at)| now < *at + BACKOFF);
@@ -122,18 +122,18 @@ impl Autopilot {
 
     /// Returns the next step for the leader, with its reason.
     pub(crate) fn next_step(&self) -> Option<(Step, String)> {
-        let stand_bys =
-            || self.members.iter().filter(|it| !it.is_voter && it.is_connected && it.is_caught_up);
+        let standbys = || self.members.iter().filter(|it| !it.is_voter && it.is_connected && it.is_caught_up);
         let (voters, wanted) = (self.members.iter().filter(|it| it.is_voter).count(), self.policy.voters);
-        let promotions = stand_bys().filter(|_| voters < wanted).map(|learner| {
+        let promotions = standbys().filter(|_| voters < wanted).map(|learner| {
             (
                 Step::Promote { node: learner.node },
                 format!("there are {voters} voters, and {wanted} are wanted"),
             )
         });
-        let dead = || self.members.iter().filter_map(|member| Some((member, self.death(member.node)?)));
+        let dead =
+            || self.members.iter().filter_map(|member| Some((member, self.removal_reason(member.node)?)));
         let replacements = dead().filter(|(dead, _)| dead.is_voter).flat_map(|(dead, reason)| {
-            stand_bys().map(move |by| (Step::Replace { dead: dead.node, by: by.node }, reason.clone()))
+            standbys().map(move |by| (Step::Replace { dead: dead.node, by: by.node }, reason.clone()))
         });
         let removals = dead().filter(|(dead, _)| !dead.is_voter);
         let removals = removals.map(|(dead, reason)| (Step::Remove { dead: dead.node }, reason));
@@ -151,16 +151,16 @@ impl Autopilot {
 
     /// Returns the gossiped addresses to dial for disconnected members, if moves are followed. Used on every node, even without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        self.sightings().filter(|_| self.policy.follows_moves)
+        self.gossiped_addresses().filter(|_| self.policy.follows_moves)
     }
 
     /// Returns the gossiped addresses of disconnected members, if moves are not followed. An operator must confirm a changed address.
     pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (NodeId, &str)> {
-        self.sightings().filter(|_| !self.policy.follows_moves)
+        self.gossiped_addresses().filter(|_| !self.policy.follows_moves)
     }
 
     /// Returns the address of each disconnected member that gossip reports as alive.
-    fn sightings(&self) -> impl Iterator<Item = (NodeId, &str)> {
+    fn gossiped_addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.members.iter().filter(|member| !member.is_connected).filter_map(|member| {
             let machine = self.machines_of(member.node).find(|machine| machine.is_alive())?;
             Some((member.node, &*machine.address))
@@ -168,7 +168,7 @@ impl Autopilot {
     }
 
     /// Returns the reason for removing `node`, or `None` if the member must stay.
-    fn death(&self, node: NodeId) -> Option<String> {
+    fn removal_reason(&self, node: NodeId) -> Option<String> {
         let after = self.policy.replace_after?;
         let disconnected = self.now.saturating_sub(*self.disconnected.get(&node)?);
         // For a machine that is unknown to gossip or has left, only the connection counts.
@@ -200,7 +200,7 @@ impl Autopilot {
             (None, Some(added)) if !added.has_store && !added.is_voter => {
                 return Admission::Member(added.node);
             }
-            (_, Some(Member { node, .. })) => match self.death(*node) {
+            (_, Some(Member { node, .. })) => match self.removal_reason(*node) {
                 Some(reason) => {
                     (Step::Remove { dead: *node }, format!("{reason}, and another machine has its address"))
                 }

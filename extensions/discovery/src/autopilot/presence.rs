@@ -14,7 +14,7 @@ pub(crate) enum Presence {
 }
 
 /// Time after the end of an absence in which a removal is still attributed to that absence.
-const LEARNS_WITHIN: Duration = Duration::from_secs(10);
+const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
 /// A tracker that distinguishes the removal of a running node from a removal during the node's absence.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl PresenceTracker {
         let is_absent =
             |since: Duration| self.absence_min.is_some_and(|min| now.saturating_sub(since) >= min);
         let is_away = self.led_at.is_none_or(is_absent);
-        let was_away = is_away || self.back_at.is_some_and(|at| now < at + LEARNS_WITHIN);
+        let was_away = is_away || self.back_at.is_some_and(|at| now < at + REMOVAL_GRACE);
         if has_leader && !is_removed {
             self.back_at = if self.led_at.is_some_and(is_absent) { Some(now) } else { self.back_at };
             (self.led_at, self.presence) = (Some(now), Presence::Member);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_finds_no_leader_asks_whether_it_is_a_member() {
+    fn presence_without_leader_becomes_returning() {
         let mut tracker = PresenceTracker::new(Some(Duration::from_secs(60)));
         let seen = [(0, false), (1, true), (9, false), (60, false), (61, true)];
         let presences =
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_stays_out_if_it_saw_its_removal_and_returns_if_it_was_away() {
+    fn removed_node_returns_only_if_it_was_absent() {
         assert_eq!(removed_at(3, &[1, 2], Some(60)), Presence::Left);
         assert_eq!(removed_at(3, &[], None), Presence::Returning, "it was started again");
         assert_eq!(removed_at(70, &[1, 2], Some(60)), Presence::Returning, "it was cut off");

@@ -11,17 +11,17 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Admission, Autopilot, Member, Policy, PresenceTracker, Step};
 use crate::datagram::{JoinOutcome, JoinRequest};
-use crate::driver::{Command, Placed};
+use crate::driver::{AssignmentState, Command};
 use crate::machine::Machine;
 
 /// Interval at which the task polls the node's status and gossip.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest gap between 2 polls that does not restart the autopilot's disconnection timers.
-pub(crate) const UNWATCHED_MAX: Duration = Duration::from_secs(3);
+pub(crate) const POLL_GAP_MAX: Duration = Duration::from_secs(3);
 /// Maximum lag, in log entries, of a learner that counts as caught up.
 const LAG_MAX: u64 = 1000;
 /// Durations of silence at which a warning about a suspected member is issued.
-const NOTE_AFTER: [Duration; 4] =
+const WARN_AFTER: [Duration; 4] =
     [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60), Duration::from_secs(600)];
 
 pub(crate) struct Task<S: StateMachine> {
@@ -31,7 +31,7 @@ pub(crate) struct Task<S: StateMachine> {
     autopilot: Autopilot,
     presence: PresenceTracker,
     /// The number of warning thresholds that each suspected member has passed.
-    notes: BTreeMap<NodeId, usize>,
+    warnings: BTreeMap<NodeId, usize>,
     /// The new addresses that the operator was asked to confirm.
     unconfirmed: BTreeMap<NodeId, String>,
     began: Instant,
@@ -51,7 +51,7 @@ impl<S: StateMachine> Task<S> {
             commands,
             autopilot,
             presence,
-            notes: BTreeMap::new(),
+            warnings: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             began: Instant::now(),
         }
@@ -62,18 +62,18 @@ impl<S: StateMachine> Task<S> {
     pub(crate) async fn run(
         self,
         requests: mpsc::Receiver<(SocketAddr, JoinRequest)>,
-        mut placed: watch::Receiver<Placed>,
+        mut assigned: watch::Receiver<AssignmentState>,
     ) {
         let node = self.node.clone();
         tokio::select! {
-            () = node.supervise("discovery", self.steer(requests)) => {}
-            _ = placed.wait_for(Result::is_err) => {}
+            () = node.supervise("discovery", self.run_loop(requests)) => {}
+            _ = assigned.wait_for(Result::is_err) => {}
         }
         if node.status().stopped.is_some() {
             return;
         }
         // Wait for the supervisor, which reports a panic only after the failed task has closed its channels.
-        match placed.wait_for(Result::is_err).await.as_deref() {
+        match assigned.wait_for(Result::is_err).await.as_deref() {
             Ok(Err(error)) => node.fail(error.to_string()),
             _ => node.note(
                 "discovery has ended: this node follows and adds no machines until it is restarted"
@@ -83,17 +83,17 @@ impl<S: StateMachine> Task<S> {
     }
 
     /// Handles join requests and periodic polls, with at most 1 membership change in flight.
-    async fn steer(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
-        let mut look = interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    async fn run_loop(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
+        let mut poll = interval(POLL_INTERVAL);
+        poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let command = tokio::select! {
                 request = requests.recv() => {
                     let Some((to, request)) = request else { return };
-                    Command::Answer { to, machine: request.machine, outcome: self.admit(&request).await }
+                    Command::Respond { to, machine: request.machine, outcome: self.admit(&request).await }
                 }
-                _ = look.tick() => {
-                    let Some(command) = self.look().await else { return };
+                _ = poll.tick() => {
+                    let Some(command) = self.poll().await else { return };
                     command
                 }
             };
@@ -104,27 +104,27 @@ impl<S: StateMachine> Task<S> {
     }
 
     /// Passes address hints to the node, issues warnings, and executes a step on the leader. Returns `None` once the node has stopped.
-    async fn look(&mut self) -> Option<Command> {
+    async fn poll(&mut self) -> Option<Command> {
         let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
         let is_led =
             status.role != Role::Candidate && status.leader.is_some_and(|it| is_connected(&status, it));
         let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), is_led);
         self.observe(&status, &status.membership);
         self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
-        self.note_moves(&status);
-        self.note_suspicions(&status.membership);
+        self.warn_about_moves(&status);
+        self.warn_about_suspects(&status.membership);
         if status.role == Role::Leader
             && !status.membership.is_joint()
             && let Some((step, reason)) = self.autopilot.next_step()
         {
-            let _ = self.take(step, &reason).await; // `execute` reports failures
+            let _ = self.execute(step, &reason).await; // `execute` reports failures
         }
         let reaches_quorum = status.membership.quorum_holds(|node| is_connected(&status, node));
         Some(Command::Presence { presence, reaches_quorum })
     }
 
     /// Issues a warning for each new address that an operator must confirm.
-    fn note_moves(&mut self, status: &Status) {
+    fn warn_about_moves(&mut self, status: &Status) {
         let mut unconfirmed = BTreeMap::new();
         for (node, address) in self.autopilot.unconfirmed() {
             let dialled =
@@ -160,18 +160,18 @@ impl<S: StateMachine> Task<S> {
     }
 
     /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and when the member recovers.
-    fn note_suspicions(&mut self, members: &Membership) {
-        self.notes.retain(|node, _| members.contains(*node));
+    fn warn_about_suspects(&mut self, members: &Membership) {
+        self.warnings.retain(|node, _| members.contains(*node));
         for machine in self.machines.borrow().iter() {
             let Some(node) = machine.node.filter(|node| members.contains(*node)) else { continue };
             let Some(silence) = machine.suspected_for else {
-                if machine.is_alive() && self.notes.remove(&node).is_some() {
-                    self.node.note(format!("node {node} answers gossip again"));
+                if machine.is_alive() && self.warnings.remove(&node).is_some() {
+                    self.node.note(format!("node {node} responds to gossip again"));
                 }
                 continue;
             };
-            let due = NOTE_AFTER.iter().filter(|after| silence >= **after).count();
-            if self.notes.insert(node, due) != Some(due) {
+            let due = WARN_AFTER.iter().filter(|after| silence >= **after).count();
+            if self.warnings.insert(node, due) != Some(due) {
                 let (address, seconds) = (&machine.address, silence.as_secs_f64());
                 self.node.note(format!(
                     "node {node} at {address} is suspected to be dead: silent for {seconds:.0} s"
@@ -210,7 +210,7 @@ impl<S: StateMachine> Task<S> {
                 }
                 Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
                 Admission::After(step, reason) => {
-                    if let Err(error) = self.take(step, &reason).await {
+                    if let Err(error) = self.execute(step, &reason).await {
                         return JoinOutcome::NotYet(error.to_string());
                     }
                 }
@@ -218,14 +218,14 @@ impl<S: StateMachine> Task<S> {
         }
     }
 
-    async fn take(&mut self, step: Step, reason: &str) -> Result<(), Error> {
+    async fn execute(&mut self, step: Step, reason: &str) -> Result<(), Error> {
         self.node.note(format!("the autopilot {step}: {reason}"));
-        let taken = self.change(&step).await;
-        if let Err(error) = &taken {
+        let result = self.change(&step).await;
+        if let Err(error) = &result {
             self.node.note(format!("the autopilot failed, and tries again: {error}"));
             self.autopilot.failed(self.began.elapsed(), step);
         }
-        taken
+        result
     }
 
     async fn change(&self, step: &Step) -> Result<(), Error> {

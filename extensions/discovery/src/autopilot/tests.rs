@@ -30,7 +30,7 @@ fn members(disconnected: &[u64]) -> Vec<Member> {
 }
 
 /// Returns an autopilot that has observed the same state every second for `time`.
-fn watched(time: Duration, policy: Policy, members: &[Member], machines: &[Machine]) -> Autopilot {
+fn observed(time: Duration, policy: Policy, members: &[Member], machines: &[Machine]) -> Autopilot {
     let mut autopilot = Autopilot::new(policy);
     for second in 0..=time.as_secs() {
         autopilot.observe(Duration::from_secs(second), members.to_vec(), machines.to_vec());
@@ -39,28 +39,32 @@ fn watched(time: Duration, policy: Policy, members: &[Member], machines: &[Machi
 }
 
 fn step(members: &[Member], machines: &[Machine]) -> Option<Step> {
-    watched(AFTER, POLICY, members, machines).next_step().map(|(step, _)| step)
+    observed(AFTER, POLICY, members, machines).next_step().map(|(step, _)| step)
 }
 
 #[test]
-fn members_that_are_out_of_reach_are_looked_for_where_gossip_has_found_them() {
+fn hints_list_gossiped_addresses_of_disconnected_members() {
     let machines =
         [machine(1, 7, None), machine(2, 8, None), machine(3, 9, Some(AFTER)), machine(5, 5, None)];
-    let autopilot = watched(Duration::ZERO, POLICY, &members(&[2, 3]), &machines);
+    let autopilot = observed(Duration::ZERO, POLICY, &members(&[2, 3]), &machines);
     assert!(autopilot.hints().eq([(NodeId(2), &*address(8))]));
 }
 
 #[test]
-fn a_dead_voter_is_replaced_if_that_is_asked_for_and_a_majority_lives() {
+fn dead_voter_is_replaced_only_if_enabled_and_majority_connected() {
     let (dead, replaced) = ([machine(3, 3, Some(AFTER))], Step::Replace { dead: NodeId(3), by: NodeId(4) });
     assert_eq!(step(&members(&[3]), &dead), Some(replaced.clone()));
-    assert_eq!(step(&members(&[3]), &[]), Some(replaced), "gossip has forgotten it");
+    assert_eq!(step(&members(&[3]), &[]), Some(replaced), "gossip has dropped the record");
     let never = Policy { replace_after: None, ..POLICY };
-    assert_eq!(watched(AFTER, never, &members(&[3]), &dead).next_step(), None);
-    assert_eq!(watched(AFTER / 2, POLICY, &members(&[3]), &dead).next_step(), None, "gossip exaggerates");
+    assert_eq!(observed(AFTER, never, &members(&[3]), &dead).next_step(), None);
+    assert_eq!(
+        observed(AFTER / 2, POLICY, &members(&[3]), &dead).next_step(),
+        None,
+        "the member has not been disconnected for long enough"
+    );
     assert_eq!(step(&members(&[3]), &[machine(3, 3, Some(AFTER / 2))]), None);
-    assert_eq!(step(&members(&[3]), &[machine(3, 3, None)]), None, "other machines hear it");
-    assert_eq!(step(&members(&[]), &dead), None, "gossip is wrong about it");
+    assert_eq!(step(&members(&[3]), &[machine(3, 3, None)]), None, "gossip reports the member as alive");
+    assert_eq!(step(&members(&[]), &dead), None, "the member is connected");
     assert_eq!(step(&members(&[2, 3]), &dead), None, "the majority looks dead");
     let mut lags = members(&[3]);
     lags[3].is_caught_up = false;
@@ -69,17 +73,17 @@ fn a_dead_voter_is_replaced_if_that_is_asked_for_and_a_majority_lives() {
 }
 
 #[test]
-fn a_leader_that_was_paused_begins_to_count_again() {
-    let mut autopilot = watched(Duration::ZERO, POLICY, &members(&[3]), &[]);
+fn leader_paused_restarts_disconnection_timers() {
+    let mut autopilot = observed(Duration::ZERO, POLICY, &members(&[3]), &[]);
     autopilot.observe(2 * AFTER, members(&[3]), Vec::new());
     assert_eq!(autopilot.next_step(), None);
 }
 
 #[test]
-fn a_step_that_failed_holds_up_no_other() {
+fn failed_step_does_not_block_other_steps() {
     let mut members = members(&[]);
     members[2].is_voter = false;
-    let mut autopilot = watched(Duration::ZERO, POLICY, &members, &[]);
+    let mut autopilot = observed(Duration::ZERO, POLICY, &members, &[]);
     let [first, second] = [3, 4].map(|node| Step::Promote { node: NodeId(node) });
     autopilot.failed(Duration::ZERO, first.clone());
     assert_eq!(autopilot.next_step().unwrap().0, second);
@@ -88,15 +92,15 @@ fn a_step_that_failed_holds_up_no_other() {
 }
 
 #[test]
-fn a_new_machine_gets_one_node_and_displaces_no_member_that_lives() {
+fn admit_is_idempotent_and_displaces_no_live_member() {
     let request =
         |host| JoinRequest { machine: MachineId(99), node: None, address: address(host), last_node: 5 };
-    let admit = |members: &[Member], host| watched(AFTER, POLICY, members, &[]).admit(&request(host));
+    let admit = |members: &[Member], host| observed(AFTER, POLICY, members, &[]).admit(&request(host));
     let added = Step::Add { node: NodeId(6), address: address(9) };
     assert!(matches!(admit(&members(&[]), 9), Admission::After(step, _) if step == added));
-    let mut unanswered = members(&[4]);
-    unanswered[3].has_store = false;
-    assert_eq!(admit(&unanswered, 4), Admission::Member(NodeId(4)));
+    let mut never_started = members(&[4]);
+    never_started[3].has_store = false;
+    assert_eq!(admit(&never_started, 4), Admission::Member(NodeId(4)));
     assert!(
         matches!(admit(&members(&[]), 3), Admission::Wait(reason) if reason.contains("address of node 3"))
     );

@@ -27,7 +27,7 @@ const STEP: Duration = Duration::from_millis(10);
 
 impl Simulation {
     fn new(seed: u64, machines: usize, expected: usize) -> Self {
-        let new = |machine| Bootstrap::new(MachineId(machine), (expected, expected), Vote::default(), None);
+        let new = |machine| Bootstrap::new(MachineId(machine), expected, expected, Vote::default(), None);
         let mut rng = StdRng::seed_from_u64(seed);
         let machines = (0..machines as u64).map(|at| Simulated {
             bootstrap: new(at),
@@ -54,10 +54,10 @@ impl Simulation {
     fn restart(&mut self, at: usize) {
         let (vote, decided) = self.machines[at].saved.clone();
         self.machines[at].bootstrap =
-            Bootstrap::new(MachineId(at as u64), (self.expected, self.expected), vote, decided);
+            Bootstrap::new(MachineId(at as u64), self.expected, self.expected, vote, decided);
     }
 
-    fn post(&mut self, from: usize, outbox: Outbox, loss: f64) {
+    fn send(&mut self, from: usize, outbox: Outbox, loss: f64) {
         let Simulated { bootstrap, saved, .. } = &mut self.machines[from];
         *saved = (bootstrap.vote().clone(), bootstrap.decided().cloned());
         for (to, message) in outbox {
@@ -79,12 +79,13 @@ impl Simulation {
                 if self.rng.random_bool(faults / 50.0) {
                     self.restart(at);
                 }
-                let lies = self.rng.random_bool(faults);
+                let is_view_wrong = self.rng.random_bool(faults);
                 let hidden = self.rng.random_range(0..self.machines.len() as u64);
-                let seen = |machine| side(machine) == side(at as u64) && (!lies || machine != hidden);
-                let (view, draw) = (self.view(seen, seeds), self.rng.random());
-                let outbox = self.machines[at].bootstrap.tick(self.now, &view, draw);
-                self.post(at, outbox, faults);
+                let seen =
+                    |machine| side(machine) == side(at as u64) && (!is_view_wrong || machine != hidden);
+                let (view, random) = (self.view(seen, seeds), self.rng.random());
+                let outbox = self.machines[at].bootstrap.tick(self.now, &view, random);
+                self.send(at, outbox, faults);
             }
             let (due, later) =
                 std::mem::take(&mut self.sent).into_iter().partition(|(at, ..)| *at <= self.now);
@@ -93,9 +94,9 @@ impl Simulation {
             for (_, from, to, message) in
                 due.into_iter().filter(|(_, from, to, _)| side(from.0) == side(to.0))
             {
-                let draw = self.rng.random();
-                let outbox = self.machines[to.0 as usize].bootstrap.receive(from, message, draw);
-                self.post(to.0 as usize, outbox, faults);
+                let random = self.rng.random();
+                let outbox = self.machines[to.0 as usize].bootstrap.receive(from, message, random);
+                self.send(to.0 as usize, outbox, faults);
             }
         }
     }
@@ -111,7 +112,7 @@ impl Simulation {
 }
 
 #[test]
-fn one_cluster_begins_whatever_the_network_does() {
+fn bootstrap_under_faults_decides_one_cluster() {
     for seed in 0..150 {
         let (machines, expected) = [(3, 3), (5, 3), (6, 3), (5, 5), (9, 3)][seed as usize % 5];
         let mut simulation = Simulation::new(seed, machines, expected);
@@ -129,7 +130,7 @@ fn one_cluster_begins_whatever_the_network_does() {
 }
 
 #[test]
-fn two_halves_that_are_both_large_enough_begin_one_cluster_at_most() {
+fn bootstrap_partitioned_decides_only_on_side_with_seed_majority() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(seed, 6, 3);
         simulation.run(Duration::from_secs(10), &[0, 1, 5], |machine| usize::from(machine < 3), 0.0);
@@ -139,7 +140,7 @@ fn two_halves_that_are_both_large_enough_begin_one_cluster_at_most() {
 }
 
 #[test]
-fn the_simulation_finds_two_clusters_if_quorums_do_not_meet() {
+fn simulation_with_disjoint_quorums_detects_two_clusters() {
     let finds = |seed| {
         let mut simulation = Simulation::new(seed, 6, 3);
         // An empty seed list.
@@ -160,7 +161,7 @@ fn the_simulation_finds_two_clusters_if_quorums_do_not_meet() {
 }
 
 #[test]
-fn a_cluster_begins_although_each_answer_takes_seconds() {
+fn bootstrap_with_high_latency_completes() {
     let mut simulation = Simulation::new(1, 3, 3);
     simulation.delay = Duration::from_secs(3);
     simulation.run(Duration::from_secs(60), &[0, 1, 2], |_| 0, 0.0);
@@ -168,15 +169,15 @@ fn a_cluster_begins_although_each_answer_takes_seconds() {
 }
 
 #[test]
-fn a_machine_keeps_its_promise_over_a_restart() {
-    let mut machine = Bootstrap::new(MachineId(1), (3, 5), Vote::default(), None);
+fn acceptor_restarted_keeps_its_promise() {
+    let mut machine = Bootstrap::new(MachineId(1), 3, 5, Vote::default(), None);
     let ballot = |round| Ballot { round, machine: MachineId(2) };
     assert_eq!(
         machine.receive(MachineId(2), Message::Prepare(ballot(5)), 0),
         [(MachineId(2), Message::Promise(ballot(5), None))]
     );
     let vote = machine.vote().clone();
-    let mut again = Bootstrap::new(MachineId(1), (3, 5), vote, None);
+    let mut again = Bootstrap::new(MachineId(1), 3, 5, vote, None);
     let outdated = [(MachineId(3), Message::Outdated(ballot(5)))];
     assert_eq!(again.receive(MachineId(3), Message::Prepare(ballot(4)), 0), outdated);
     assert_eq!(

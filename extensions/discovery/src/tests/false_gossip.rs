@@ -34,21 +34,21 @@ impl StateMachine for History {
 }
 
 /// Starts node `id`. Nodes 1 to 3 are the initial members, and node 4 joins.
-async fn start(id: u64, addresses: &[String], folder: &Path) -> Node<History> {
+async fn start(id: u64, addresses: &[String], directory: &Path) -> Node<History> {
     let peers: Vec<(u64, String)> = (1..=4).zip(addresses.iter().cloned()).collect();
     let log = FileLog::open_with_config(
-        folder.join(id.to_string()),
+        directory.join(id.to_string()),
         FileLogConfig::default().segment_bytes(1 << 20),
     );
     let builder =
-        Node::builder("lies", id, if id <= 3 { vec![1, 2, 3] } else { vec![id] }, History::default());
+        Node::builder("gossip", id, if id <= 3 { vec![1, 2, 3] } else { vec![id] }, History::default());
     let builder =
         builder.engine::<Raft>().storage(log.unwrap()).transport(Tcp::bind(id, &peers).await.unwrap());
     if id <= 3 { builder } else { builder.join() }.start().unwrap()
 }
 
 /// Returns random machine reports, with arbitrary nodes and states at any of `addresses`.
-pub(super) fn lie(rng: &mut StdRng, addresses: &[String]) -> Vec<Machine> {
+pub(super) fn false_gossip(rng: &mut StdRng, addresses: &[String]) -> Vec<Machine> {
     let count = rng.random_range(0..8);
     let mut machine = |_| Machine {
         id: MachineId(rng.random_range(0..5)),
@@ -75,24 +75,25 @@ async fn read(nodes: &[Node<History>]) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
+async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     let addresses = tests::ports::free_ports::<6>().map(|port| format!("127.0.0.1:{port}"));
     // No node runs at the last 2 addresses.
     let _held = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
-    let (folder, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
-    let placed = watch::Sender::new(Ok(true));
+    let (directory, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
+    let assigned = watch::Sender::new(Ok(true));
     for id in 1..=4 {
-        nodes.push(start(id, &addresses, folder.path()).await);
+        nodes.push(start(id, &addresses, directory.path()).await);
     }
     while nodes[0].add_learner(4, &addresses[3]).await.is_err() {}
-    let ((rumours, heard), (commands, mut commanded)) = (watch::channel(Vec::new()), mpsc::channel(8));
-    tokio::spawn(async move { while commanded.recv().await.is_some() {} });
+    let ((gossip_sender, gossip_receiver), (commands, mut command_receiver)) =
+        (watch::channel(Vec::new()), mpsc::channel(8));
+    tokio::spawn(async move { while command_receiver.recv().await.is_some() {} });
     let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)), follows_moves: true };
     let follow = |node: &Node<History>| {
-        let (requests, requested) = mpsc::channel(8);
+        let (requests, request_receiver) = mpsc::channel(8);
         tokio::spawn(
-            Task::new(node.of_any_engine(), heard.clone(), commands.clone(), policy)
-                .run(requested, placed.subscribe()),
+            Task::new(node.of_any_engine(), gossip_receiver.clone(), commands.clone(), policy)
+                .run(request_receiver, assigned.subscribe()),
         );
         requests
     };
@@ -101,7 +102,7 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
     let mut rng = StdRng::seed_from_u64(3);
     let (mut acknowledged, mut leaders) = (Vec::new(), BTreeMap::new());
     for round in 0..150 {
-        rumours.send_replace(lie(&mut rng, &addresses));
+        gossip_sender.send_replace(false_gossip(&mut rng, &addresses));
         let (node, address) = (rng.random_bool(0.5).then(|| rng.random_range(1..6)), rng.random_range(0..6));
         let request =
             JoinRequest { machine: MachineId(9), node, address: addresses[address].clone(), last_node: 0 };
@@ -111,7 +112,7 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
         if round % 50 == 10 {
             nodes[away].shutdown().await;
         } else if round % 50 == 45 {
-            nodes[away] = start(away as u64 + 1, &addresses, folder.path()).await;
+            nodes[away] = start(away as u64 + 1, &addresses, directory.path()).await;
             requests[away] = follow(&nodes[away]);
         }
         let write = nodes[rng.random_range(0..4)].propose(round as u64);
@@ -125,14 +126,17 @@ async fn lies_lose_nothing_fork_nothing_and_elect_no_second_leader() {
         }
         sleep(Duration::from_millis(40)).await;
     }
-    rumours.send_replace(Vec::new());
-    let history = timeout(Duration::from_secs(90), read(&nodes)).await.expect("the members work on");
+    gossip_sender.send_replace(Vec::new());
+    let history = timeout(Duration::from_secs(90), read(&nodes)).await.expect("the cluster did not recover");
     assert!(!acknowledged.is_empty() && acknowledged.iter().all(|(at, command)| history[*at] == *command));
     for node in &nodes {
         let level = quorate::ReadLevel::AtLeast(quorate::Index::ZERO);
         let Ok(own) = node.read_at(level, |history| history.0.clone()).await else { continue };
-        assert!(own.iter().zip(&history).all(|(own, agreed)| own == agreed), "a fork: {own:?}, {history:?}");
+        assert!(
+            own.iter().zip(&history).all(|(own, agreed)| own == agreed),
+            "replicas diverged: {own:?}, {history:?}"
+        );
     }
     let notes: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
-    assert!(notes.iter().any(|note| note.contains("suspected")), "no node has heard the lies");
+    assert!(notes.iter().any(|note| note.contains("suspected")), "no node has received the false gossip");
 }

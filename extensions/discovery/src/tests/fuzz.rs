@@ -9,7 +9,7 @@ use crate::tests::network::{Network, endpoint};
 
 /// `QUORATE_FUZZ_ROUNDS` sets the number of rounds.
 #[test]
-fn no_datagram_makes_a_machine_panic() {
+fn corrupted_datagram_causes_no_panic() {
     let rounds = std::env::var("QUORATE_FUZZ_ROUNDS").map_or(40, |rounds| rounds.parse().unwrap());
     let mut decoded = 0;
     for seed in 0..rounds {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use consensus_api::NodeId;
 use rand::RngExt as _;
 
-use crate::autopilot::task::LOOK_EVERY;
+use crate::autopilot::task::POLL_INTERVAL;
 use crate::autopilot::{Admission, Member, Step};
 use crate::bootstrap::InitialMembers;
 use crate::datagram::{JoinOutcome, JoinRequest};
 use crate::machine::MachineId;
-use crate::tests::false_gossip::lie;
+use crate::tests::false_gossip::false_gossip;
 use crate::tests::network::{DRIFT, Network, Process, endpoint};
 
 /// Time that a new learner takes to catch up.
@@ -35,9 +35,9 @@ pub(super) struct Log {
     /// The last time at which each machine was connected to each node.
     connected_at: BTreeMap<(MachineId, u64), Duration>,
     /// Probability that a poll of the autopilot receives false gossip.
-    pub(super) lies: f64,
+    pub(super) false_gossip_rate: f64,
     /// The address indexes of machines whose node sees its removal at the next poll.
-    pub(super) told: BTreeSet<usize>,
+    pub(super) pending_removals: BTreeSet<usize>,
     pub(super) steps: Vec<Step>,
 }
 
@@ -57,7 +57,7 @@ impl Log {
     }
 
     /// Initializes the membership from the first bootstrap decision, and records the store of a node that the leader can reach.
-    fn meet(&mut self, now: Duration, process: &Process, hint: Option<&String>) {
+    fn register(&mut self, now: Duration, process: &Process, hint: Option<&String>) {
         let state = process.agent.state();
         let Some(initial) = &state.initial else { return };
         if self.initial.is_none() {
@@ -68,7 +68,11 @@ impl Log {
             };
             self.members = (1..).zip(initial.members.iter().map(entry)).collect();
         }
-        assert_eq!(self.initial.get_or_insert_with(|| initial.clone()), initial, "two clusters have begun");
+        assert_eq!(
+            self.initial.get_or_insert_with(|| initial.clone()),
+            initial,
+            "two clusters were bootstrapped"
+        );
         let own = &process.agent.gossip().me().address;
         if let Some(entry) = process
             .node()
@@ -82,7 +86,7 @@ impl Log {
 
 impl Network {
     /// Returns the address index and node ID of each running member on the same side of the partition as the machine `at`.
-    fn beside(&self, at: usize) -> impl Iterator<Item = (usize, u64)> {
+    fn members_on_same_side(&self, at: usize) -> impl Iterator<Item = (usize, u64)> {
         let side = self.processes[&at].side;
         let members = self.processes.iter().filter(move |(_, it)| it.side == side && self.log.is_member(it));
         members.map(|(at, process)| (*at, process.node().unwrap()))
@@ -90,7 +94,8 @@ impl Network {
 
     /// Returns the node ID and address of each member that the machine `at` reaches, at the membership's address or through a hint.
     fn found(&self, at: usize) -> impl Iterator<Item = (u64, String)> {
-        let all = self.beside(at).map(|(there, node)| (there, node, endpoint(there).to_string()));
+        let all =
+            self.members_on_same_side(at).map(|(there, node)| (there, node, endpoint(there).to_string()));
         let is_found = move |(there, node, address): &(usize, u64, String)| {
             *there == at
                 || self.log.members[node].address == *address
@@ -137,17 +142,17 @@ impl Network {
     }
 
     /// Simulates a poll of the autopilot task on the machine `at`.
-    pub(super) fn look(&mut self, at: usize) {
-        self.processes.get_mut(&at).unwrap().looks_at = self.now + LOOK_EVERY;
+    pub(super) fn poll(&mut self, at: usize) {
+        self.processes.get_mut(&at).unwrap().polls_at = self.now + POLL_INTERVAL;
         let (process, leader) =
             (&self.processes[&at], self.log.leader.and_then(|it| self.processes.get(&it)));
         let hint = leader.zip(process.node()).and_then(|(leader, node)| leader.hints.get(&node));
-        self.log.meet(self.now, process, hint);
+        self.log.register(self.now, process, hint);
         if self.processes[&at].node().is_none() {
             return;
         }
         let (leader, is_member) = (self.leader_of(at), self.log.is_member(&self.processes[&at]));
-        let is_told = self.log.told.remove(&at);
+        let sees_removal = self.log.pending_removals.remove(&at);
         if leader == Some(at) {
             self.record_addresses(at);
         }
@@ -155,13 +160,13 @@ impl Network {
         let process = self.processes.get_mut(&at).unwrap();
         process.hints.extend(process.autopilot.hints().map(|(node, address)| (node.0, address.to_owned())));
         let presence =
-            process.presence.observe(process.clock(self.now), is_told, leader.is_some() && is_member);
+            process.presence.observe(process.clock(self.now), sees_removal, leader.is_some() && is_member);
         process.agent.set_presence(presence);
         // A leader may not have noticed the loss of its majority yet, so check the steps of every member.
         if let Some((step, _)) = process.autopilot.next_step().filter(|_| is_member) {
             self.check(at, &step);
             if leader == Some(at) {
-                self.take(step);
+                self.execute(step);
             }
         }
     }
@@ -180,8 +185,8 @@ impl Network {
         let process = self.processes.get_mut(&at).unwrap();
         let machine = process.agent.state().machine;
         self.log.connected_at.extend(connected.iter().map(|node| ((machine, *node), self.now)));
-        let machines = if self.rng.random_bool(self.log.lies) {
-            lie(&mut self.rng, &(0..8).map(|at| endpoint(at).to_string()).collect::<Vec<_>>())
+        let machines = if self.rng.random_bool(self.log.false_gossip_rate) {
+            false_gossip(&mut self.rng, &(0..8).map(|at| endpoint(at).to_string()).collect::<Vec<_>>())
         } else {
             process.agent.gossip().machines()
         };
@@ -203,7 +208,7 @@ impl Network {
                 Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
                 Admission::After(step, _) => {
                     self.check(at, &step);
-                    self.take(step);
+                    self.execute(step);
                 }
             }
         }
@@ -214,10 +219,10 @@ impl Network {
         let connected = self.connected(at);
         if let Step::Replace { dead: NodeId(dead), .. } | Step::Remove { dead: NodeId(dead) } = step {
             let after =
-                self.policy.replace_after.expect("a member is removed although nobody asked for that");
+                self.policy.replace_after.expect("a member is removed although `replace_after` is not set");
             let machine = self.processes[&at].agent.state().machine;
             let seen = self.log.connected_at.get(&(machine, *dead)).copied().unwrap_or_default();
-            assert!(self.now >= seen + after.div_f64(1.0 + DRIFT), "{step}, which answered at {seen:?}");
+            assert!(self.now >= seen + after.div_f64(1.0 + DRIFT), "{step}, which was connected at {seen:?}");
             assert!(self.log.is_majority(&connected), "{step} while the majority looks dead");
         }
         if let Step::Replace { by: NodeId(node), .. } | Step::Promote { node: NodeId(node) } = step {
@@ -226,7 +231,7 @@ impl Network {
         }
     }
 
-    fn take(&mut self, step: Step) {
+    fn execute(&mut self, step: Step) {
         let members = &mut self.log.members;
         match &step {
             Step::Add { node, address } => {
@@ -247,11 +252,11 @@ impl Network {
     }
 
     /// Returns true if the members are exactly the running machines, at their current addresses, with the target number of voters.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_converged(&self) -> bool {
         let Some(at) = self.processes.keys().next() else { return false };
         let is_there = |(at, node): (usize, u64)| self.log.members[&node].address == endpoint(at).to_string();
         self.log.members.len() == self.processes.len()
             && self.log.voters().count() == self.policy.voters
-            && self.beside(*at).filter(|it| is_there(*it)).count() == self.processes.len()
+            && self.members_on_same_side(*at).filter(|it| is_there(*it)).count() == self.processes.len()
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct Process {
     /// Addresses that the node dials in addition to the addresses in the membership.
     pub(super) hints: BTreeMap<u64, String>,
     /// Time of the autopilot's next poll, in simulation time.
-    pub(super) looks_at: Duration,
+    pub(super) polls_at: Duration,
     /// The machine's side of a network partition.
     pub(super) side: bool,
     started: Duration,
@@ -96,11 +96,11 @@ impl Network {
         let (state, rng) =
             (State { start: state.start + 1, ..state }, StdRng::seed_from_u64(self.rng.random()));
         let process = Process {
-            agent: Agent::new(state, location, seeds, (self.expected, self.policy), rng),
+            agent: Agent::new(state, location, seeds, self.expected, self.policy, rng),
             autopilot: Autopilot::new(self.policy),
             presence: PresenceTracker::new(self.policy.replace_after),
             hints: BTreeMap::new(),
-            looks_at: self.now,
+            polls_at: self.now,
             side: false,
             started: self.now,
             rate: 1.0 + self.rng.random_range(-DRIFT..DRIFT),
@@ -122,12 +122,12 @@ impl Network {
     pub(super) fn run_until(
         &mut self,
         time_max: Duration,
-        is_so: impl Fn(&Self) -> bool,
+        condition: impl Fn(&Self) -> bool,
     ) -> Option<Duration> {
         let (began, end) = (self.now, self.now + time_max);
-        while !is_so(self) {
+        while !condition(self) {
             let arrives_at = self.sent.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at);
-            let due = self.processes.iter().map(|(at, it)| (it.wakes_at.min(it.looks_at), *at)).min();
+            let due = self.processes.iter().map(|(at, it)| (it.wakes_at.min(it.polls_at), *at)).min();
             let (due_at, at) = due.unwrap_or((Duration::MAX, 0));
             self.now = self.now.max(arrives_at.min(due_at).min(end));
             if self.now == end {
@@ -153,7 +153,7 @@ impl Network {
         process.agent.receive(process.clock(self.now), endpoint(from), datagram);
         for (asker, request) in process.agent.take_requests() {
             let outcome = self.admit(to, &request);
-            self.processes.get_mut(&to).unwrap().agent.answer(asker, request.machine, outcome);
+            self.processes.get_mut(&to).unwrap().agent.respond(asker, request.machine, outcome);
         }
         self.send(to);
     }
@@ -163,7 +163,7 @@ impl Network {
         if process.wakes_at <= self.now {
             process.agent.advance(process.clock(self.now));
         } else {
-            self.look(at);
+            self.poll(at);
         }
         self.send(at);
     }

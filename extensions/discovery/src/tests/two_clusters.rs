@@ -33,12 +33,12 @@ fn member(cluster: u64) -> Record {
 }
 
 #[test]
-fn machine_that_has_the_id_of_one_cluster_ignores_the_members_of_the_other() {
+fn machine_with_cluster_id_ignores_members_of_other_cluster() {
     let (me, ours, other) = (MachineId(9), member(1), member(2));
     let at = Location { endpoint: endpoint(9), address: endpoint(9).to_string(), started_at: 0 };
     let policy = Policy { voters: 1, replace_after: None, follows_moves: true };
     let state = State { machine: me, start: 1, ..State::default() };
-    let mut agent = Agent::new(state, at, Seeds::new(1), (1, policy), StdRng::seed_from_u64(0));
+    let mut agent = Agent::new(state, at, Seeds::new(1), 1, policy, StdRng::seed_from_u64(0));
     let records = Rumour::Records(vec![ours.clone(), other]);
     agent.receive(Duration::ZERO, ours.endpoint, Datagram::Gossip(records));
     let initial = InitialMembers { cluster: 1, members: vec![(ours.machine, ours.address.clone())] };

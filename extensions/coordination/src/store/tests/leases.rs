@@ -23,7 +23,7 @@ fn elapse(log: &mut Log, since_ms: u64, waited_ms: u64) -> Option<u64> {
 }
 
 #[test]
-fn a_lease_ends_with_its_keys_in_one_revision_and_never_early() {
+fn lease_after_ttl_deletes_its_keys_in_one_revision() {
     let mut log = Log::default();
     let lease = grant(&mut log, 10);
     let put = |key| Put::new(key, "1").lease(lease);
@@ -41,7 +41,7 @@ fn a_lease_ends_with_its_keys_in_one_revision_and_never_early() {
 }
 
 #[test]
-fn a_renewed_lease_begins_again() {
+fn lease_renewed_restarts_ttl() {
     let mut log = Log::default();
     let lease = grant(&mut log, 5);
     for _ in 0..10 {
@@ -51,7 +51,7 @@ fn a_renewed_lease_begins_again() {
 }
 
 #[test]
-fn time_without_a_leader_does_not_count() {
+fn lease_without_leader_does_not_expire() {
     let mut log = Log::default();
     let lease = grant(&mut log, 10);
     log.wait(5_000);
@@ -60,7 +60,7 @@ fn time_without_a_leader_does_not_count() {
 }
 
 #[test]
-fn jumps_of_log_time_end_no_lease_once_time_is_measured() {
+fn lease_on_monotonic_time_ignores_log_time_jumps() {
     let mut log = Log::default();
     log.apply(Command::MEASURE).unwrap();
     let lease = grant(&mut log, 2);
@@ -70,20 +70,20 @@ fn jumps_of_log_time_end_no_lease_once_time_is_measured() {
 }
 
 #[test]
-fn a_wait_counts_once_and_for_a_second_at_most() {
+fn elapsed_overlapping_waits_count_once_and_at_most_one_second() {
     let mut log = Log::default();
     grant(&mut log, 60);
     let mut elapse = |since_ms, waited_ms| elapse(&mut log, since_ms, waited_ms);
     assert_eq!(
         [elapse(0, 500), elapse(0, 600), elapse(0, 500)],
         [500, 600, 600].map(Some),
-        "of three members"
+        "overlapping waits of 3 members"
     );
     assert_eq!([elapse(600, u64::MAX), elapse(u64::MAX, 1_000)], [1_600, 2_600].map(Some));
 }
 
 #[test]
-fn a_lease_outlasts_its_ttl_by_a_tenth_and_by_the_longest_step_that_can_follow_its_renewal() {
+fn lease_expires_after_ttl_plus_ten_percent_plus_one_step() {
     for (ttl_seconds, first_step_ms) in [(2, 200), (5, 200), (6, 1_000), (60, 1_000)] {
         let mut log = Log::default();
         log.apply(Command::MEASURE).unwrap();
@@ -93,15 +93,15 @@ fn a_lease_outlasts_its_ttl_by_a_tenth_and_by_the_longest_step_that_can_follow_i
         assert_eq!(now_ms - began_ms, first_step_ms, "{ttl_seconds}");
         let end_ms = now_ms + ttl_seconds * 1_100;
         while now_ms < end_ms - 1 {
-            now_ms = elapse(&mut log, now_ms, end_ms - 1 - now_ms).expect("the lease lasts");
+            now_ms = elapse(&mut log, now_ms, end_ms - 1 - now_ms).expect("the lease expired early");
         }
-        assert_eq!(log.store.lease_clock().unwrap().tick.as_millis(), 100, "its end is near");
+        assert_eq!(log.store.lease_clock().unwrap().tick.as_millis(), 100, "the lease is about to expire");
         assert_eq!((elapse(&mut log, now_ms, 1), log.store.lease(lease)), (None, None));
     }
 }
 
 #[test]
-fn a_lease_is_refused_for_its_number_or_length() {
+fn grant_with_invalid_id_or_ttl_is_rejected() {
     let mut log = Log::default();
     let grant =
         |log: &mut Log, id, ttl_seconds| log.apply(Command::Grant { lease: Some(LeaseId(id)), ttl_seconds });
@@ -114,9 +114,9 @@ fn a_lease_is_refused_for_its_number_or_length() {
 }
 
 #[test]
-fn many_leases_end_a_few_at_a_time_and_live_until_then() {
+fn many_leases_due_at_once_expire_in_batches() {
     let mut log = Log::default();
-    let leases: Vec<_> = (0..3 * ENDED_MAX).map(|_| grant(&mut log, 2)).collect();
+    let leases: Vec<_> = (0..3 * EXPIRATIONS_MAX).map(|_| grant(&mut log, 2)).collect();
     for lease in &leases {
         log.transact(Transaction::new().then(Put::new(lease.to_string(), "1").lease(*lease)));
     }
@@ -129,7 +129,7 @@ fn many_leases_end_a_few_at_a_time_and_live_until_then() {
 }
 
 #[test]
-fn leases_survive_a_snapshot() {
+fn lease_restored_from_snapshot_keeps_keys_and_expiry() {
     let mut log = Log::default();
     let lease = grant(&mut log, 10);
     log.transact(Transaction::new().then(Put::new("a", "1").lease(lease)));

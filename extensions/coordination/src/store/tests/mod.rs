@@ -56,7 +56,7 @@ fn restored(store: &Store) -> Store {
 }
 
 #[test]
-fn only_a_change_takes_a_revision() {
+fn revision_increments_only_on_change() {
     let mut log = Log::default();
     assert_eq!(log.transact(Transaction::new().then(Delete::new("a"))).revision, Revision(1));
     assert_eq!(log.put("a", "1"), Revision(2));
@@ -68,7 +68,7 @@ fn only_a_change_takes_a_revision() {
 }
 
 #[test]
-fn operations_see_those_before_them_and_inner_conditions_do_not() {
+fn earlier_writes_visible_to_operations_but_not_nested_conditions() {
     let mut log = Log::default();
     let inner = Transaction::new().when(Condition::missing("a")).then(RangeQuery::new("a"));
     let answer = log.transact(Transaction::new().then(Put::new("a", "1")).then_transaction(inner));
@@ -82,7 +82,7 @@ fn operations_see_those_before_them_and_inner_conditions_do_not() {
 }
 
 #[test]
-fn a_key_can_come_and_go_within_one_revision() {
+fn key_put_and_deleted_in_one_revision_is_never_readable() {
     let mut log = Log::default();
     let inner = |operation: Operation| Transaction::new().then(operation);
     let (put, delete) = (Put::new("a", "1").into(), Delete::new("a").into());
@@ -96,7 +96,7 @@ fn a_key_can_come_and_go_within_one_revision() {
 }
 
 #[test]
-fn a_transaction_that_is_refused_changes_nothing() {
+fn transaction_rejected_changes_nothing() {
     let mut log = Log::default();
     log.put("a", "1");
     for refused in [
@@ -111,7 +111,7 @@ fn a_transaction_that_is_refused_changes_nothing() {
 }
 
 #[test]
-fn compaction_keeps_the_state_at_its_revision_and_frees_the_rest() {
+fn compaction_keeps_its_revision_and_frees_older_revisions() {
     let mut log = Log::default();
     for _ in 0..1000 {
         log.put("a", "1");
@@ -123,22 +123,22 @@ fn compaction_keeps_the_state_at_its_revision_and_frees_the_rest() {
     log.apply(Command::Compact(Revision(900))).unwrap_err();
     log.wait(20_000);
     assert_eq!(log.store.contents().changes_from(Revision::ZERO).next().unwrap().0, Revision(900));
-    assert_eq!(log.store.contents().kept_changes(), 102);
+    assert_eq!(log.store.contents().replaced_count(), 102);
 }
 
 #[test]
-fn history_is_forgotten_as_fast_as_it_grows() {
+fn reclaim_under_sustained_writes_bounds_history() {
     let mut log = Log::default();
     for round in 0..100_u64 {
         let many = (0..128).fold(Transaction::new(), |all, key| all.then(Put::new(format!("{key}"), "1")));
         let newest = log.transact(many).revision;
         log.apply(Command::Compact(newest)).unwrap();
-        assert!(log.store.contents().kept_changes() <= 4 * 128, "{round}");
+        assert!(log.store.contents().replaced_count() <= 4 * 128, "{round}");
     }
 }
 
 #[test]
-fn a_search_gives_up_after_so_many_keys_at_any_revision() {
+fn select_over_key_limit_returns_none_at_any_revision() {
     let mut log = Log::default();
     for key in ["a", "b", "c"] {
         log.transact(Transaction::new().then(Put::new(key, "1")));
@@ -151,7 +151,7 @@ fn a_search_gives_up_after_so_many_keys_at_any_revision() {
 }
 
 #[test]
-fn a_read_looks_at_as_many_keys_before_and_after_they_are_reclaimed() {
+fn select_does_not_count_compacted_unreclaimed_keys() {
     let mut log = Log::default();
     let many = (0..128).fold(Transaction::new(), |all, key| all.then(Put::new(format!("{key}"), "1")));
     log.transact(many);
@@ -159,13 +159,13 @@ fn a_read_looks_at_as_many_keys_before_and_after_they_are_reclaimed() {
     let kept = log.transact(Transaction::new().then(Put::new("a", "1"))).revision;
     log.transact(Transaction::new().then(Put::new("a", "2")));
     log.apply(Command::Compact(kept)).unwrap();
-    assert!(log.store.contents().kept_changes() > 1);
+    assert!(log.store.contents().replaced_count() > 1);
     let found = log.store.contents().select(&RangeQuery::new(KeyRange::all()).at(kept), 1);
     assert_eq!(found.unwrap().unwrap().count, 1);
 }
 
 #[test]
-fn pages_are_together_the_whole_list_at_one_revision() {
+fn pages_concatenated_equal_full_range() {
     let mut log = Log::default();
     for key in 0..100 {
         log.transact(Transaction::new().then(Put::new(format!("{key:02}"), vec![0; key])));
@@ -190,7 +190,7 @@ fn pages_are_together_the_whole_list_at_one_revision() {
 }
 
 #[test]
-fn a_revision_has_the_same_digest_however_much_came_later() {
+fn digest_at_revision_is_unchanged_by_later_writes() {
     let mut log = Log::default();
     log.put("a", "1");
     let before = log.store.contents().digest_at(Revision(2)).unwrap();
@@ -201,7 +201,7 @@ fn a_revision_has_the_same_digest_however_much_came_later() {
 }
 
 #[test]
-fn a_preview_answers_like_the_transaction_and_changes_nothing() {
+fn preview_matches_transaction_and_changes_nothing() {
     let mut log = Log::default();
     log.put("a", "1");
     let transaction = Transaction::new().then(Put::new("b", "1")).then(RangeQuery::new(KeyRange::all()));
@@ -211,7 +211,7 @@ fn a_preview_answers_like_the_transaction_and_changes_nothing() {
 }
 
 #[test]
-fn history_takes_bytes_until_it_is_compacted() {
+fn history_bytes_drop_after_compaction() {
     let mut log = Log::default();
     for _ in 0..100 {
         log.put("a", "1");
@@ -225,7 +225,7 @@ fn history_takes_bytes_until_it_is_compacted() {
 }
 
 #[test]
-fn a_transaction_reads_only_so_much() {
+fn transaction_over_read_limit_is_rejected() {
     let mut log = Log::default();
     for key in ["a", "b", "c", "d"] {
         log.transact(Transaction::new().then(Put::new(key, vec![0; 1 << 20])));
@@ -243,7 +243,7 @@ fn a_transaction_reads_only_so_much() {
 }
 
 #[test]
-fn a_snapshot_that_is_cut_off_or_longer_is_refused() {
+fn snapshot_truncated_or_with_trailing_bytes_is_rejected() {
     let mut log = Log::default();
     log.put("a", "1");
     log.put("b", "2");

@@ -86,7 +86,7 @@ enum Action {
 fn check_history(store: &Store, model: &Model, queries: &[RangeQuery]) {
     let contents = store.contents();
     for query in queries {
-        let wanted = model.read(query, (model.compacted, model.revision()));
+        let wanted = model.read(query, model.compacted..=model.revision());
         assert_eq!(contents.range(query), wanted, "{query:?}");
         let without = query.clone().detail(Detail::Count);
         assert_eq!(contents.range(&without).map(|answer| answer.count), wanted.map(|answer| answer.count));
@@ -100,7 +100,7 @@ fn check_history(store: &Store, model: &Model, queries: &[RangeQuery]) {
 
 proptest! {
     #[test]
-    fn the_store_does_what_the_model_does(
+    fn store_under_random_commands_matches_model(
         actions in vec(prop_oneof![
             8 => transaction().prop_map(Action::Transact),
             1 => (1..10_u64).prop_map(Action::Compact),
