@@ -108,7 +108,7 @@ impl Contents {
     /// caller can then repeat the query off the latency-critical path.
     ///
     /// # Errors
-    /// As [`range`](Self::range).
+    /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn select(&self, query: &RangeQuery, keys_max: u64) -> Result<Option<Selection>, Refusal> {
         self.check_readable(query.revision)?;
         let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
@@ -142,7 +142,7 @@ impl Contents {
     /// last key.
     ///
     /// # Errors
-    /// As [`range`](Self::range).
+    /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn page(&self, query: &RangeQuery, bytes_max: usize) -> Result<(Vec<KeyValue>, bool), Refusal> {
         self.check_readable(query.revision)?;
         let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
@@ -166,7 +166,7 @@ impl Contents {
     /// Returns a hash of all keys at `revision`, with which operators compare replicas. Scans every key.
     ///
     /// # Errors
-    /// As [`range`](Self::range).
+    /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn digest_at(&self, revision: Revision) -> Result<u64, Refusal> {
         self.check_readable(Some(revision))?;
         let mut digest = 0_u64;

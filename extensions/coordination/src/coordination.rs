@@ -45,6 +45,7 @@ pub struct Coordination {
     shared: Arc<Shared>,
 }
 
+/// The state that all clones of a [`Coordination`] share. Dropping it aborts the background task.
 #[derive(Debug)]
 struct Shared {
     node: Node<Store>,

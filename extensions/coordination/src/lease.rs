@@ -36,6 +36,7 @@ pub struct Lease {
     inner: Arc<LeaseInner>,
 }
 
+/// The state that all clones of a [`Lease`] share. Dropping it revokes the lease.
 #[derive(Debug)]
 struct LeaseInner {
     coordination: Coordination,

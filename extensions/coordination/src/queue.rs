@@ -42,7 +42,7 @@ impl QueueHead {
         let (created_sender, created_receiver) = oneshot::channel();
         let coordination = lease.coordination();
         let put = QueueKey { key: key.clone(), value, lease: lease.id() };
-        let key_task = coordination.spawn(own_key(
+        let key_task = coordination.spawn(put_and_delete_key(
             coordination.clone(),
             put,
             created_sender,
@@ -161,7 +161,7 @@ struct QueueKey {
 }
 
 /// Puts the queue key, and deletes it when `released` fires. A single task does both, so that early cancellation leaks no key.
-async fn own_key(
+async fn put_and_delete_key(
     coordination: Coordination,
     entry: QueueKey,
     created_sender: oneshot::Sender<Result<Revision, Error>>,

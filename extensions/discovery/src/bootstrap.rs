@@ -34,6 +34,7 @@ pub(crate) struct InitialMembers {
     pub(crate) members: Vec<(MachineId, String)>,
 }
 
+/// A Paxos message of the bootstrap protocol.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Message {
     Prepare(Ballot),

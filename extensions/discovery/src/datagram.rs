@@ -13,6 +13,7 @@ use crate::machine::MachineId;
 use crate::records::Record;
 use crate::swim::Peer;
 
+/// A UDP message between machines.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Datagram {
     Gossip(Rumour),
@@ -53,6 +54,7 @@ pub(crate) struct JoinRequest {
     pub(crate) last_node: u64,
 }
 
+/// The response to a [`JoinRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum JoinOutcome {
     /// The machine is a member with the ID `node`. `peers` lists all members with their addresses.

@@ -226,7 +226,7 @@ mod tests {
         let (failed, assigned) = watch::channel(Ok(true));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
-            let _commanded = command_receiver;
+            let _receiver = command_receiver;
             panic!("on purpose");
         });
         tokio::spawn(supervise(tasks, failed));

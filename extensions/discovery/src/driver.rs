@@ -42,6 +42,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum interval between updates of the published machine list.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The task that performs all I/O for the [`Agent`].
 pub(crate) struct Driver {
     agent: Agent,
     socket: UdpSocket,

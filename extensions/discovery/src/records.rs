@@ -30,6 +30,7 @@ pub(crate) struct Record {
 /// Maximum number of records. Records of further machines are ignored.
 pub(crate) const MACHINES_MAX: usize = 1000;
 
+/// The latest known [`Record`] of each machine.
 #[derive(Debug, Default)]
 pub(crate) struct Records(BTreeMap<MachineId, Record>);
 

@@ -33,6 +33,7 @@ pub(crate) struct State {
 const HEADER: &[u8; 6] = b"QDISC\x01";
 const NAME: &str = "discovery";
 
+/// The path of the state file, and the options for creating it.
 #[derive(Debug)]
 pub(crate) struct StateFile(PathBuf, fs::OpenOptions);
 

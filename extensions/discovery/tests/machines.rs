@@ -25,6 +25,7 @@ struct Fixture {
     config: DiscoveryConfig,
 }
 
+/// A running machine.
 struct Running {
     discovery: Discovery,
     node: Node<Sum>,

@@ -59,7 +59,7 @@ impl Import {
     /// Deletes a key at `revision`. The key may be missing, because the source may have compacted its put.
     ///
     /// # Errors
-    /// As [`put`](Self::put).
+    /// Fails if `revision` is below the revision of the previous change, or is [`Revision::FIRST`].
     pub fn delete(&mut self, key: Bytes, revision: Revision) -> Result<(), Failure> {
         self.begin(revision)?;
         self.events.push(self.store.contents.delete_verbatim(key));

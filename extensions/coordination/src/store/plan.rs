@@ -63,6 +63,7 @@ impl Plan {
 
 const READ_LIMIT_EXCEEDED: Refusal = Refusal::ReadsTooMuch { keys_max: KEYS_MAX, bytes_max: BYTES_MAX };
 
+/// The state of building a [`Plan`], with the remaining read budgets.
 struct Planner<'a> {
     contents: &'a Contents,
     leases: &'a Leases,

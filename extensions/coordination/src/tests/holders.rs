@@ -14,6 +14,7 @@ use crate::{Answer, Command, Done, LeaseId};
 
 const HOLDERS_MAX: usize = 3;
 
+/// A client that renews its lease until `ends_at`.
 #[derive(Debug)]
 struct Holder {
     ttl: Duration,
@@ -25,6 +26,7 @@ struct Holder {
     responses: Vec<(Time, Time, bool)>,
 }
 
+/// All simulated lease holders, by lease.
 #[derive(Default, Debug)]
 pub(super) struct Holders {
     holders: BTreeMap<LeaseId, Holder>,

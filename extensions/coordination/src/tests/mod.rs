@@ -105,9 +105,9 @@ fn options<E: Engine>() -> E::Options {
 fn simulate<E: Engine>(seed: u64) -> Report {
     let mut run = run_of(seed).serving(Service::new(seed, None)).telling();
     run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
-        let (reported, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
+        let (trace, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
         panic!(
-            "{reported}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults -- --include-ignored",
+            "{trace}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults -- --include-ignored",
             failed.0.property, failed.0.what
         )
     })

@@ -15,6 +15,7 @@ use crate::{
 
 pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
 
+/// The reference implementation that the store is compared with.
 #[derive(Debug)]
 pub(crate) struct Model {
     /// All keys at each revision, starting at `Revision::FIRST`.
@@ -38,13 +39,13 @@ impl Default for Model {
 }
 
 /// The revision that a request is building.
-struct Draft {
+struct PendingRevision {
     revision: Revision,
     keys: Keys,
     events: Vec<Event>,
 }
 
-impl Draft {
+impl PendingRevision {
     fn delete(&mut self, is_gone: impl Fn(&KeyValue) -> bool) -> Vec<KeyValue> {
         let gone: Vec<_> = self.keys.values().filter(|pair| is_gone(pair)).cloned().collect();
         for pair in &gone {
@@ -112,9 +113,9 @@ impl Model {
 impl Model {
     pub(crate) fn transact(&mut self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
         transaction.check()?;
-        let (mut draft, mut answers) = (self.draft(), Vec::new());
-        let succeeded = self.execute(Branches::of(transaction), &mut draft, &mut answers)?;
-        self.commit(draft);
+        let (mut pending, mut answers) = (self.pending(), Vec::new());
+        let succeeded = self.execute(Branches::of(transaction), &mut pending, &mut answers)?;
+        self.commit(pending);
         Ok(TransactionAnswer { revision: self.revision(), succeeded, answers })
     }
 
@@ -132,47 +133,51 @@ impl Model {
 
     pub(crate) fn end_lease(&mut self, lease: LeaseId) -> Result<Revision, Refusal> {
         self.leases.remove(&lease).ok_or(Refusal::NoLease(lease))?;
-        let mut draft = self.draft();
-        draft.delete(|pair| pair.lease == Some(lease));
-        self.commit(draft);
+        let mut pending = self.pending();
+        pending.delete(|pair| pair.lease == Some(lease));
+        self.commit(pending);
         Ok(self.revision())
     }
 
-    fn draft(&self) -> Draft {
+    fn pending(&self) -> PendingRevision {
         let revision = self.revision();
-        Draft { revision: revision.next(), keys: self.keys_at(revision).clone(), events: Vec::new() }
+        PendingRevision {
+            revision: revision.next(),
+            keys: self.keys_at(revision).clone(),
+            events: Vec::new(),
+        }
     }
 
-    fn commit(&mut self, draft: Draft) {
-        if !draft.events.is_empty() {
-            self.states.push(draft.keys);
-            self.events.extend(draft.events);
+    fn commit(&mut self, pending: PendingRevision) {
+        if !pending.events.is_empty() {
+            self.states.push(pending.keys);
+            self.events.extend(pending.events);
         }
     }
 
     fn execute(
         &self,
         transaction: Branches<'_>,
-        draft: &mut Draft,
+        pending: &mut PendingRevision,
         answers: &mut Vec<OperationAnswer>,
     ) -> Result<bool, Refusal> {
         let succeeded = transaction.conditions.iter().all(|condition| self.holds(condition));
         for step in steps(if succeeded { transaction.success } else { transaction.failure }) {
             let answer = match step {
                 Step::Range(query) => {
-                    let revision = if draft.events.is_empty() { self.revision() } else { draft.revision };
+                    let revision = if pending.events.is_empty() { self.revision() } else { pending.revision };
                     OperationAnswer::Range(match query.revision {
                         Some(_) => {
                             RangeAnswer { revision, ..self.read(query, self.compacted..=self.revision())? }
                         }
-                        None => range(&draft.keys, query, revision),
+                        None => range(&pending.keys, query, revision),
                     })
                 }
                 Step::Put(put) => {
-                    OperationAnswer::Put(self.put(put, draft)?.filter(|_| put.returns_previous))
+                    OperationAnswer::Put(self.put(put, pending)?.filter(|_| put.returns_previous))
                 }
                 Step::Delete(delete) => {
-                    let gone = draft.delete(|pair| delete.range.contains(&pair.key));
+                    let gone = pending.delete(|pair| delete.range.contains(&pair.key));
                     let count = gone.len() as u64;
                     let previous = if delete.returns_previous { gone } else { Vec::new() };
                     OperationAnswer::Delete { count, previous }
@@ -180,7 +185,7 @@ impl Model {
                 Step::Transaction(inner) => {
                     let at = answers.len();
                     answers.push(OperationAnswer::Transaction { succeeded: true, answers: 0 });
-                    let succeeded = self.execute(inner, draft, answers)?;
+                    let succeeded = self.execute(inner, pending, answers)?;
                     let own = (answers.len() - at - 1) as u32;
                     answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
                     continue;
@@ -192,7 +197,7 @@ impl Model {
     }
 
     /// Executes `put`, and returns the previous key-value pair.
-    fn put(&self, put: &Put, draft: &mut Draft) -> Result<Option<KeyValue>, Refusal> {
+    fn put(&self, put: &Put, pending: &mut PendingRevision) -> Result<Option<KeyValue>, Refusal> {
         let kept = || self.keys_at(self.revision()).get(&put.key).ok_or(Refusal::NoKey);
         let value = match &put.value {
             Some(value) => value.clone(),
@@ -204,17 +209,17 @@ impl Model {
             PutLease::Some(lease) => return Err(Refusal::NoLease(lease)),
             PutLease::Keep => kept()?.lease,
         };
-        let old = draft.keys.get(&put.key).cloned();
+        let old = pending.keys.get(&put.key).cloned();
         let now = KeyValue {
             key: put.key.clone(),
             value,
-            create_revision: old.as_ref().map_or(draft.revision, |old| old.create_revision),
-            mod_revision: draft.revision,
+            create_revision: old.as_ref().map_or(pending.revision, |old| old.create_revision),
+            mod_revision: pending.revision,
             version: old.as_ref().map_or(0, |old| old.version) + 1,
             lease,
         };
-        draft.keys.insert(put.key.clone(), now.clone());
-        draft.events.push(Event { now: now.into(), before: old.clone().map(Arc::new), is_delete: false });
+        pending.keys.insert(put.key.clone(), now.clone());
+        pending.events.push(Event { now: now.into(), before: old.clone().map(Arc::new), is_delete: false });
         Ok(old)
     }
 }

@@ -30,6 +30,7 @@ struct Step {
     leases: Vec<LeaseId>,
 }
 
+/// The model, and its result for each command in the total order.
 #[derive(Default, Debug)]
 pub(super) struct Order {
     pub(super) model: Model,

@@ -46,6 +46,7 @@ struct Timekeeping {
     tick: Option<u64>,
 }
 
+/// The workload that runs a store on each simulated node and checks all properties.
 #[derive(Debug)]
 pub(super) struct Service {
     rng: Random,

@@ -28,6 +28,7 @@ impl Wake for Task {
     }
 }
 
+/// A simulated client that watches `range`.
 #[derive(Debug)]
 pub(super) struct Watcher {
     range: KeyRange,

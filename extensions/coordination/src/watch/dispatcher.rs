@@ -32,6 +32,7 @@ impl Default for Dispatcher {
     }
 }
 
+/// The state of a [`Dispatcher`], behind its lock.
 #[derive(Default, Debug)]
 pub(super) struct State {
     /// The latest dispatched revision.
@@ -68,6 +69,7 @@ pub(super) struct Inbox {
     pub(super) waker: AtomicWaker,
 }
 
+/// The changes that a watch has not delivered yet.
 #[derive(Default, Debug)]
 pub(super) struct PendingChanges {
     /// Undelivered revisions that match the watch.

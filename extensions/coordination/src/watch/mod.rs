@@ -164,12 +164,12 @@ impl Watch {
             let state = self.dispatcher.state();
             (state.changes.clone(), state.revision, state.compacted)
         };
-        let mut is_compacted = first < compacted;
-        is_compacted &= !mutated("watch/compaction-unnoticed");
+        let mut is_gone = first < compacted;
+        is_gone &= !mutated("watch/compaction-unnoticed");
         if mutated("watch/refused-at-the-compaction") {
-            is_compacted = first <= compacted;
+            is_gone = first <= compacted;
         }
-        if is_compacted {
+        if is_gone {
             return Err(Refusal::Compacted { asked: first, compacted });
         }
         let is_match = |events: &[Event]| events.iter().any(|event| self.range.contains(&event.now.key));

@@ -87,6 +87,7 @@ pub(crate) enum Admission {
 /// Backoff before a failed step is retried, so that other steps can proceed.
 const BACKOFF: Duration = Duration::from_secs(5);
 
+/// The logic that chooses membership changes from the observed members and gossip.
 #[derive(Debug)]
 pub(crate) struct Autopilot {
     policy: Policy,

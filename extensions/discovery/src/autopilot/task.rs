@@ -24,6 +24,7 @@ const LAG_MAX: u64 = 1000;
 const WARN_AFTER: [Duration; 4] =
     [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60), Duration::from_secs(600)];
 
+/// The task that feeds a node's status to the [`Autopilot`] and executes its steps.
 pub(crate) struct Task<S: StateMachine> {
     node: Node<S>,
     machines: watch::Receiver<Vec<Machine>>,

@@ -5,6 +5,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 
+/// A simulated machine.
 struct Simulated {
     bootstrap: Bootstrap,
     /// The start time on the machine's own clock, which may be wrong.

@@ -18,6 +18,7 @@ use crate::tests::network::{DRIFT, Network, Process, endpoint};
 /// Time that a new learner takes to catch up.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
+/// A member in the modelled membership.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) is_voter: bool,
@@ -26,6 +27,7 @@ pub(super) struct Entry {
     store: Option<(MachineId, Duration)>,
 }
 
+/// The modelled membership and leader, with the autopilot steps executed so far.
 #[derive(Default, Debug)]
 pub(super) struct Log {
     initial: Option<InitialMembers>,

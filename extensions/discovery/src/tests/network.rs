@@ -49,6 +49,7 @@ impl Process {
     }
 }
 
+/// The simulation: the machines, the datagrams in flight and the modelled membership.
 pub(super) struct Network {
     pub(super) rng: StdRng,
     pub(super) now: Duration,
