@@ -1,11 +1,11 @@
 //! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is lost.
 
 use quorate::admin::{NewCluster, UnsafeRecovery};
-use quorate::config::RecoveryMode;
+use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::engine::Engine;
 use quorate::runtime::StoreId;
 use quorate::storage::{LogStorage, StorageError};
-use quorate::{FileLog, FileLogOptions, NodeId, StartError};
+use quorate::{FileLog, NodeId, StartError};
 
 use crate::cli::options::Recovery;
 use crate::console;
@@ -41,8 +41,9 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
 /// Opens the log of the surviving member. Accepts a copy of its directory, because no member will run on that directory again.
 async fn open<E: Engine>(options: &Recovery) -> Result<UnsafeRecovery<E, FileLog>, StartError> {
     let open = |confirmed| async move {
-        let log = FileLogOptions { confirmed, ..FileLogOptions::default() };
-        UnsafeRecovery::open(&options.cluster, options.id, FileLog::open_with(&options.data, log)?).await
+        let log = FileLogConfig::default().confirmed(confirmed);
+        UnsafeRecovery::open(&options.cluster, options.id, FileLog::open_with_config(&options.data, log)?)
+            .await
     };
     match open(RecoveryMode::Strict).await {
         Err(StartError::Storage(StorageError::Foreign { field: "file number" | "volume", .. })) => {

@@ -183,10 +183,10 @@ impl Member {
 
     /// Builds and starts the node.
     fn start_node(self) -> Result<Node<Store>, StartError> {
-        let (config, log) = (self.common.node_config(), self.common.log_options());
+        let (config, log) = (self.common.node_config(), self.common.log_config());
         let builder = Node::builder(self.common.cluster, self.id, self.members, Store::default())
             .config(config)
-            .storage(FileLog::open_with(&self.data, log)?)
+            .storage(FileLog::open_with_config(&self.data, log)?)
             .transport(self.credentials.secure(self.peer_listener.with_peers(self.id, self.peers)));
         let builder = if self.joins { builder.join() } else { builder };
         let lease_drift_ppm_max = self.common.lease_drift_ppm;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use quorate::config::RecoveryMode;
-use quorate::{FileLogOptions, NodeConfig};
+use quorate::NodeConfig;
+use quorate::config::{FileLogConfig, RecoveryMode};
 
 use crate::member::client_port::ClientSecrets;
 use crate::protocol::limits::Limits;
@@ -56,13 +56,13 @@ pub(crate) struct MemberOptions {
 
 impl MemberOptions {
     /// Returns the configuration of the log.
-    pub(crate) fn log_options(&self) -> FileLogOptions {
+    pub(crate) fn log_config(&self) -> FileLogConfig {
         let confirmed = match (self.rejoin_if_damaged, self.accept_moved_data) {
             (true, _) => RecoveryMode::Quarantine,
             (_, true) => RecoveryMode::AcceptMoved,
             _ => RecoveryMode::Strict,
         };
-        FileLogOptions { confirmed, ..FileLogOptions::default() }
+        FileLogConfig::default().confirmed(confirmed)
     }
 
     /// Returns the configuration of the node. The request deadline is longer than an election.
