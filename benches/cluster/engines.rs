@@ -1,4 +1,4 @@
-//! Raft and Multi-Paxos beside each other: the same cluster on either engine, in turns.
+//! Compares the write throughput of Raft and Multi-Paxos in otherwise equal clusters.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use benches::clusters::Cluster;
 
 const CLIENTS: [usize; 4] = [1, 64, 256, 1024];
 
-/// Writes in memory, and over TCP with files.
-pub(crate) async fn in_turns(rounds: usize, time: Duration) -> Result<(), Failure> {
+/// Prints the write throughput of both engines, in memory and over TCP with files.
+pub(crate) async fn print_table(rounds: usize, time: Duration) -> Result<(), Failure> {
     let table = async |place: &str, clusters| {
         println!("\n| writes, {place}: clients | Raft per second | Multi-Paxos per second | ratio |");
         println!("|---|---|---|---|");
-        compare(clusters, &CLIENTS, (rounds, time), |rates| rates[1] / rates[0]).await
+        compare(clusters, &CLIENTS, rounds, time, |rates| rates[1] / rates[0]).await
     };
     let in_memory = vec![
         Cluster::in_memory_with::<Raft>(3, NodeConfig::default()).await?,

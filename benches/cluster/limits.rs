@@ -1,4 +1,4 @@
-//! The limits of the machine: a synced write, a round trip.
+//! Measures the baselines of the machine: the latency of a synced write, and of a loopback round trip.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use benches::load::Latency;
 
-/// Writes and syncs 512 bytes after 512 bytes, into so many files at once, whose blocks are there already.
+/// Measures sequential writes of 512 bytes, each followed by `fdatasync`, to `files` preallocated files concurrently.
 pub(crate) fn sync_latency(dir: &Path, files: usize, time: Duration) -> io::Result<Latency> {
     thread::scope(|scope| {
         let write = |number| {
@@ -44,7 +44,7 @@ fn sync_latency_of(path: &Path, time: Duration) -> io::Result<Latency> {
     Ok(latency)
 }
 
-/// Sends 64 bytes to another thread and waits for them to come back.
+/// Measures the round trip of 64 bytes over loopback TCP to an echo thread.
 pub(crate) fn loopback_round_trip(time: Duration) -> io::Result<Latency> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;

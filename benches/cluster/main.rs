@@ -1,13 +1,13 @@
-//! What a cluster of three does on this machine, beside what the machine itself can do in the same run.
+//! Measures the throughput and latency of a cluster, and the baselines of the machine in the same run.
 //!
-//! `cargo bench --bench cluster` prints all tables; `-- --only durable --seconds 5` one of them, with more time for each
-//! measurement; `-- --plots benches/plots` also draws them.
+//! `cargo bench --bench cluster` prints all tables. `-- --only durable --seconds 5` prints one table, with longer measurements.
+//! `-- --plots benches/plots` also draws the plots.
 
+mod apply_on;
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 mod engines;
 mod faults;
 mod limits;
-mod places;
 mod plots;
 mod report;
 mod scaling;
@@ -26,57 +26,68 @@ use benches::median::median;
 use plots::{Plot, Plots};
 use report::{header, median_of, row};
 
-/// Measures clusters in this process. Payload 256 bytes unless said; clients ask at the leader; nodes and clients share one
-/// current-thread runtime unless `--threads` says otherwise, besides each log's own threads.
+/// Measures clusters in this process. Commands have 256 bytes unless a table states otherwise, and clients use the leader. By default, nodes
+/// and clients share one current-thread runtime. Each log also has its own threads.
 #[derive(Parser)]
 struct Options {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Rounds, of which medians are printed; the durable cluster and its ceiling take turns.
+    /// Number of rounds. The tables show medians. The durable cluster and its ceiling (the same I/O without a protocol) alternate.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Only these tables.
+    /// The tables to print. All by default.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Table>,
-    /// Only so many clients, in the tables of writes: to look at one row with a profiler.
+    /// Numbers of clients in the tables of writes. Pass one number to profile one row.
     #[arg(long, value_delimiter = ',', default_values_t = CLIENTS)]
     clients: Vec<usize>,
-    /// Threads of the runtime of nodes and clients.
+    /// Number of threads of the runtime that nodes and clients share.
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// How long the log becomes, in the table of lengths.
+    /// Final number of log entries in the table `log-length`.
     #[arg(long, default_value_t = 10_000_000)]
     entries: u64,
-    /// Draws what is measured over clients, nodes, payloads and lengths of the log as SVG into this folder.
+    /// Directory for SVG plots by number of clients, number of nodes, payload size and log length.
     #[arg(long)]
     plots: Option<PathBuf>,
-    /// What `cargo bench` says to every benchmark.
+    /// Ignored. `cargo bench` passes this flag to every benchmark.
     #[arg(long, hide = true)]
     bench: bool,
 }
 
+/// A table that `--only` can select.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Table {
+    /// The latency of the disk and of loopback TCP, without a cluster.
     Limits,
+    /// Writes in memory.
     Memory,
-    /// The default place of the state machine beside those that can be set.
+    /// The default of `apply_on`, compared with each explicit value.
     Places,
+    /// Writes over TCP with files.
     Durable,
+    /// Open-loop writes.
     Open,
+    /// Linearizable reads.
     Reads,
+    /// Writes with a slow or stalled disk.
     Faults,
+    /// Startup times.
     Starts,
+    /// Writes by number of nodes.
     Nodes,
+    /// Writes by payload size.
     Payload,
+    /// Writes by log length.
     LogLength,
-    /// Raft beside Multi-Paxos; wants the feature `multi-paxos`.
+    /// Raft compared with Multi-Paxos. Needs the feature `multi-paxos`.
     #[cfg(all(feature = "raft", feature = "multi-paxos"))]
     Engines,
 }
 
 const CLIENTS: [usize; 7] = [1, 4, 16, 64, 256, 1024, 4096];
-/// Commands that a client hands over at once, where batches are measured.
+/// Number of commands per call in the rows that measure batches.
 const BATCH: usize = 64;
 
 fn main() -> Result<(), Failure> {
@@ -98,7 +109,7 @@ fn main() -> Result<(), Failure> {
             match table {
                 Table::Limits => limits(time),
                 Table::Memory => memory(&options.clients, rounds, time, &mut plots).await,
-                Table::Places => places::in_turns(rounds, time).await,
+                Table::Places => apply_on::print_table(rounds, time).await,
                 Table::Durable => durable(&options.clients, rounds, time, &mut plots).await,
                 Table::Open => open(time).await,
                 Table::Reads => reads(rounds, time).await,
@@ -111,14 +122,14 @@ fn main() -> Result<(), Failure> {
                 Table::Payload => scaling::payload(rounds, time, &mut plots).await,
                 Table::LogLength => scaling::log_length(options.entries, time, &mut plots).await,
                 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
-                Table::Engines => engines::in_turns(rounds, time).await,
+                Table::Engines => engines::print_table(rounds, time).await,
             }
         })?;
     }
     options.plots.map_or(Ok(()), |dir| plots.draw(&dir))
 }
 
-/// The disk's and the loopback's own.
+/// Prints the latency of the disk and of loopback TCP, without a cluster.
 fn limits(time: Duration) -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     println!("\n| limit of the machine | p50 ms | p99 ms | p99.9 ms |\n|---|---|---|---|");
@@ -132,7 +143,8 @@ fn limits(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-#[allow(clippy::cast_precision_loss)] // a plot, for people
+/// Prints the write throughput and latency of an in-memory cluster.
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn memory(clients: &[usize], rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     let cluster = Cluster::in_memory(3).await?;
     let writes = async |clients, batch| {
@@ -153,8 +165,8 @@ async fn memory(clients: &[usize], rounds: usize, time: Duration, plots: &mut Pl
     Ok(())
 }
 
-/// The durable cluster and its ceiling, in turns, and the sync alone.
-#[allow(clippy::cast_precision_loss)] // a plot, for people
+/// Prints the write throughput and latency over TCP with files. Each round also measures a single sync and the [`Ceiling`].
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     let cluster = Cluster::durable(3).await?;
@@ -170,7 +182,7 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
         for _ in 0..rounds {
             let sync = limits::sync_latency(tempfile::tempdir()?.path(), 1, time / 4)?;
             let ours = cluster.writes(clients, batch, PAYLOAD_BYTES, time).await?;
-            let top = {
+            let bound = {
                 let ceiling = ceiling.clone();
                 closed_loop(clients * batch, time, 1, move |_| ceiling.write(vec![7; PAYLOAD_BYTES])).await?
             };
@@ -181,22 +193,22 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
                 at(0.99),
                 at(0.999),
                 at(0.5) / sync.ms_at(0.5),
-                top.per_second,
-                ours.per_second / top.per_second,
-                top.latency.ms_at(0.5) / sync.ms_at(0.5),
-                top.latency.ms_at(0.99) / top.latency.ms_at(0.5),
+                bound.per_second,
+                ours.per_second / bound.per_second,
+                bound.latency.ms_at(0.5) / sync.ms_at(0.5),
+                bound.latency.ms_at(0.99) / bound.latency.ms_at(0.5),
             ];
             figures.iter_mut().zip(round).for_each(|(figures, figure)| figures.push(figure));
         }
-        let [rate, p50, p99, p999, syncs, top, share, its_syncs, its_tail] =
+        let [rate, p50, p99, p999, syncs, bound, share, bound_syncs, bound_tail] =
             figures.map(|figures| median(&figures));
         if batch == 1 {
             ours_over_clients.push((clients as f64, rate));
-            ceiling_over_clients.push((clients as f64, top));
+            ceiling_over_clients.push((clients as f64, bound));
         }
         let name = if batch == 1 { clients.to_string() } else { format!("{clients}, {batch} at once") };
         println!(
-            "| {name} | {rate:.0} | {p50:.3} | {p99:.3} | {p999:.3} | {syncs:.1} | {top:.0} | {:.0} % | {its_syncs:.1} | {its_tail:.1} |",
+            "| {name} | {rate:.0} | {p50:.3} | {p99:.3} | {p999:.3} | {syncs:.1} | {bound:.0} | {:.0} % | {bound_syncs:.1} | {bound_tail:.1} |",
             100.0 * share
         );
     }
@@ -209,18 +221,20 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
     Ok(())
 }
 
+/// Prints the latency of open-loop writes at 10, 50 and 80 % of the closed-loop throughput.
 async fn open(time: Duration) -> Result<(), Failure> {
     let cluster = Cluster::durable(3).await?;
-    // In a very short time a slow disk ends no write at all.
-    let most = cluster.writes(256, 1, PAYLOAD_BYTES, time).await?.per_second.max(1.0);
+    // In a very short measurement, a slow disk may complete no write.
+    let peak_rate = cluster.writes(256, 1, PAYLOAD_BYTES, time).await?.per_second.max(1.0);
     header("writes, TCP and files, at a share of the rate of 256 closed-loop clients");
     for share in [0.1, 0.5, 0.8] {
-        row(&format!("{:.0} %", 100.0 * share), 0, &cluster.writes_at(most * share, time).await?);
+        row(&format!("{:.0} %", 100.0 * share), 0, &cluster.writes_at(peak_rate * share, time).await?);
     }
     cluster.stop().await;
     Ok(())
 }
 
+/// Prints the throughput and latency of linearizable reads, with and without concurrent writes.
 async fn reads(rounds: usize, time: Duration) -> Result<(), Failure> {
     let cluster = Cluster::durable(3).await?;
     header("linearizable reads, TCP and files");

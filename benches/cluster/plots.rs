@@ -1,4 +1,4 @@
-//! [`Plots`]: what was measured, drawn as SVG.
+//! [`Plots`]: draws the measurements as SVG line charts.
 
 use std::fs;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use benches::Failure;
 
-/// What there is a plot of.
+/// A chart, named after the quantity on its x-axis.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Plot {
     Clients,
@@ -23,14 +23,14 @@ const PLOTS: [Plot; 4] = [Plot::Clients, Plot::Nodes, Plot::Payload, Plot::LogLe
 
 #[derive(Clone, Copy)]
 enum Scale {
-    /// From zero.
+    /// A linear scale. On the y-axis, it starts at 0.
     Linear,
     Logarithmic,
 }
 
 impl Scale {
-    /// The position of a value on its axis.
-    fn place(self, value: f64) -> f64 {
+    /// Returns the position of a value on an axis with this scale.
+    fn position(self, value: f64) -> f64 {
         match self {
             Self::Linear => value,
             Self::Logarithmic => value.log10(),
@@ -38,6 +38,7 @@ impl Scale {
     }
 }
 
+/// The title, scale and tick format of an axis.
 struct Axis {
     title: &'static str,
     scale: Scale,
@@ -46,38 +47,38 @@ struct Axis {
 
 impl Axis {
     fn linear(title: &'static str) -> Self {
-        Self { title, scale: Scale::Linear, label: amount }
+        Self { title, scale: Scale::Linear, label: format_metric }
     }
 
     fn logarithmic(title: &'static str) -> Self {
-        Self { title, scale: Scale::Logarithmic, label: amount }
+        Self { title, scale: Scale::Logarithmic, label: format_metric }
     }
 }
 
-/// An axis with its ticks, which reaches from one place to another.
-struct Ruled {
+/// An axis with its ticks and the positions of its ends.
+struct TickedAxis {
     axis: Axis,
     ticks: Vec<f64>,
     ends: (f64, f64),
 }
 
-impl Ruled {
-    /// Reaches from the first tick to the last, and beyond by this share.
-    fn new(axis: Axis, ticks: Vec<f64>, room: f64) -> Self {
-        let places = || ticks.iter().map(|tick| axis.scale.place(*tick));
-        let (from, upto) = (places().fold(f64::MAX, f64::min), places().fold(f64::MIN, f64::max));
-        let room = (upto - from).max(0.1) * room;
-        Self { axis, ticks, ends: (from - room, upto + room) }
+impl TickedAxis {
+    /// Creates an axis that spans the ticks, and extends beyond both ends by the fraction `margin`.
+    fn new(axis: Axis, ticks: Vec<f64>, margin: f64) -> Self {
+        let positions = || ticks.iter().map(|tick| axis.scale.position(*tick));
+        let (from, upto) = (positions().fold(f64::MAX, f64::min), positions().fold(f64::MIN, f64::max));
+        let margin = (upto - from).max(0.1) * margin;
+        Self { axis, ticks, ends: (from - margin, upto + margin) }
     }
 }
 
-impl Ranged for Ruled {
+impl Ranged for TickedAxis {
     type FormatOption = NoDefaultFormatting;
     type ValueType = f64;
 
     fn map(&self, value: &f64, (first, last): (i32, i32)) -> i32 {
         let (from, upto) = self.ends;
-        let share = (self.axis.scale.place(*value) - from) / (upto - from);
+        let share = (self.axis.scale.position(*value) - from) / (upto - from);
         first + (share * f64::from(last - first)).round() as i32
     }
 
@@ -90,7 +91,7 @@ impl Ranged for Ruled {
     }
 }
 
-impl ValueFormatter<f64> for Ruled {
+impl ValueFormatter<f64> for TickedAxis {
     fn format_ext(&self, value: &f64) -> String {
         (self.axis.label)(*value)
     }
@@ -115,17 +116,17 @@ impl Plot {
         }
     }
 
-    /// The horizontal and the vertical one.
+    /// Returns the x-axis and the y-axis.
     fn axes(self) -> (Axis, Axis) {
         let writes = || Axis::logarithmic("writes per second");
         match self {
             Self::Clients => {
-                let clients = Axis { label: whole, ..Axis::logarithmic("closed-loop clients") };
+                let clients = Axis { label: format_integer, ..Axis::logarithmic("closed-loop clients") };
                 (clients, writes())
             }
             Self::Nodes => (Axis::linear("nodes"), writes()),
             Self::Payload => {
-                let payload = Axis { label: bytes, ..Axis::logarithmic("bytes of a command") };
+                let payload = Axis { label: format_bytes, ..Axis::logarithmic("bytes of a command") };
                 (payload, Axis::logarithmic("megabytes of commands per second"))
             }
             Self::LogLength => {
@@ -135,6 +136,7 @@ impl Plot {
     }
 }
 
+/// One line of a plot.
 struct Series {
     plot: Plot,
     name: &'static str,
@@ -146,7 +148,7 @@ struct Series {
 pub(crate) struct Plots(Vec<Series>);
 
 impl Plots {
-    /// Takes one down: what it is over, and what it comes to. Points at which nothing was measured are left out.
+    /// Adds a series of `(x, y)` points. Drops points whose `y` is not a positive number.
     pub(crate) fn series(&mut self, plot: Plot, name: &'static str, mut points: Vec<(f64, f64)>) {
         points.retain(|(_, y)| y.is_finite() && *y > 0.0);
         if !points.is_empty() {
@@ -154,7 +156,7 @@ impl Plots {
         }
     }
 
-    /// Draws each plot of which there are series into a file in this folder.
+    /// Writes an SVG file to `dir` for each plot that has a series.
     pub(crate) fn draw(&self, dir: &Path) -> Result<(), Failure> {
         fs::create_dir_all(dir)?;
         for plot in PLOTS {
@@ -168,42 +170,43 @@ impl Plots {
 }
 
 const SIZE: (u32, u32) = (720, 380);
-/// Each line has its name beside it.
+/// Width in pixels of the right margin, which holds the names of the series.
 const NAMES_WIDTH: u32 = 130;
 const NAME_HEIGHT: i32 = 17;
-/// Told apart by those who see few colours, too.
+/// A palette that is safe for colour-blind readers.
 const COLOURS: [RGBColor; 4] =
     [RGBColor(0, 114, 178), RGBColor(213, 94, 0), RGBColor(110, 110, 110), RGBColor(0, 158, 115)];
 const GRID: RGBColor = RGBColor(222, 222, 222);
-const INK: RGBColor = RGBColor(40, 40, 40);
+const FOREGROUND: RGBColor = RGBColor(40, 40, 40);
 
+/// Draws one plot into the SVG file at `path`.
 fn draw(plot: Plot, series: &[&Series], path: &Path) -> Result<(), Failure> {
-    let (across, up) = plot.axes();
+    let (x_axis, y_axis) = plot.axes();
     let points = || series.iter().flat_map(|series| &series.points);
-    let mut columns: Vec<f64> = points().map(|(x, _)| *x).collect();
-    columns.sort_by(f64::total_cmp);
-    columns.dedup();
-    let rows = ticks(up.scale, points().map(|(_, y)| *y));
-    let (across_title, up_title) = (across.title, up.title);
+    let mut x_ticks: Vec<f64> = points().map(|(x, _)| *x).collect();
+    x_ticks.sort_by(f64::total_cmp);
+    x_ticks.dedup();
+    let y_ticks = ticks(y_axis.scale, points().map(|(_, y)| *y));
+    let (x_title, y_title) = (x_axis.title, y_axis.title);
 
     let root = SVGBackend::new(path, SIZE).into_drawing_area();
     root.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&root)
-        .caption(plot.title(), ("sans-serif", 17, &INK))
+        .caption(plot.title(), ("sans-serif", 17, &FOREGROUND))
         .margin(12)
         .margin_right(NAMES_WIDTH)
         .x_label_area_size(44)
         .y_label_area_size(62)
-        .build_cartesian_2d(Ruled::new(across, columns, 0.03), Ruled::new(up, rows, 0.0))?;
+        .build_cartesian_2d(TickedAxis::new(x_axis, x_ticks, 0.03), TickedAxis::new(y_axis, y_ticks, 0.0))?;
     chart
         .configure_mesh()
         .bold_line_style(GRID)
         .light_line_style(TRANSPARENT)
-        .axis_style(INK)
-        .x_desc(across_title)
-        .y_desc(up_title)
-        .axis_desc_style(("sans-serif", 14, &INK))
-        .label_style(("sans-serif", 13, &INK))
+        .axis_style(FOREGROUND)
+        .x_desc(x_title)
+        .y_desc(y_title)
+        .axis_desc_style(("sans-serif", 14, &FOREGROUND))
+        .label_style(("sans-serif", 13, &FOREGROUND))
         .draw()?;
     let mut names = Vec::new();
     for (series, colour) in series.iter().zip(COLOURS.iter().cycle()) {
@@ -213,7 +216,7 @@ fn draw(plot: Plot, series: &[&Series], path: &Path) -> Result<(), Failure> {
         let end = chart.backend_coord(&points[points.len() - 1]);
         names.push((end, series.name, colour));
     }
-    for ((x, y), name, colour) in apart(names) {
+    for ((x, y), name, colour) in separate_labels(names) {
         let style = TextStyle::from(("sans-serif", 13).into_font()).color(colour);
         let style = style.pos(Pos::new(HPos::Left, VPos::Center));
         root.draw(&Text::new(name, (x + 10, y), style))?;
@@ -222,10 +225,11 @@ fn draw(plot: Plot, series: &[&Series], path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-type Name<'a> = ((i32, i32), &'static str, &'a RGBColor);
+/// The position in pixels, the text and the colour of the label of a series.
+type Label<'a> = ((i32, i32), &'static str, &'a RGBColor);
 
-/// Moves names down that would lie on each other.
-fn apart(mut names: Vec<Name<'_>>) -> Vec<Name<'_>> {
+/// Moves labels down until they do not overlap.
+fn separate_labels(mut names: Vec<Label<'_>>) -> Vec<Label<'_>> {
     names.sort_by_key(|((_, y), ..)| *y);
     for at in 1..names.len() {
         let above = names[at - 1].0.1;
@@ -234,45 +238,49 @@ fn apart(mut names: Vec<Name<'_>>) -> Vec<Name<'_>> {
     names
 }
 
-/// Round numbers of which the first lies below all values and the last above.
+/// Returns round tick values that enclose all `values`.
 fn ticks(scale: Scale, values: impl Iterator<Item = f64>) -> Vec<f64> {
     const ROUND: [f64; 3] = [1.0, 2.0, 5.0];
-    let (least, most) = values.fold((f64::MAX, f64::MIN), |(least, most), it| (least.min(it), most.max(it)));
+    let (min_value, max_value) = values
+        .fold((f64::MAX, f64::MIN), |(min_value, max_value), it| (min_value.min(it), max_value.max(it)));
     match scale {
         Scale::Linear => {
-            let rough = most / 5.0;
+            let rough = max_value / 5.0;
             let decade = 10_f64.powf(rough.log10().floor());
             let step =
                 ROUND.into_iter().map(|it| it * decade).find(|it| *it >= rough).unwrap_or(10.0 * decade);
-            (0..=10).map(|count| f64::from(count) * step).take_while(|tick| *tick < most + step).collect()
+            (0..=10)
+                .map(|count| f64::from(count) * step)
+                .take_while(|tick| *tick < max_value + step)
+                .collect()
         }
         Scale::Logarithmic => {
             let decades = (-3..12).map(|exponent| 10_f64.powi(exponent));
             let all: Vec<f64> = decades.flat_map(|decade| ROUND.map(|it| it * decade)).collect();
-            let from = all.iter().rposition(|tick| *tick <= least).unwrap_or(0);
-            let upto = all.iter().position(|tick| *tick >= most).unwrap_or(all.len() - 1);
+            let from = all.iter().rposition(|tick| *tick <= min_value).unwrap_or(0);
+            let upto = all.iter().position(|tick| *tick >= max_value).unwrap_or(all.len() - 1);
             all[from..=upto.max(from + 1)].to_vec()
         }
     }
 }
 
-fn whole(value: f64) -> String {
+fn format_integer(value: f64) -> String {
     format!("{value:.0}")
 }
 
-/// 1200 as 1.2k.
-fn amount(value: f64) -> String {
+/// Formats a number with a metric suffix, such as 1200 as `1.2k`.
+fn format_metric(value: f64) -> String {
     let (scaled, unit) = match value {
         1e6.. => (value / 1e6, "M"),
         1e3.. => (value / 1e3, "k"),
         _ => (value, ""),
     };
-    // Ticks are products, and a little off.
+    // Round, because ticks are floating-point products.
     format!("{}{unit}", (scaled * 100.0).round() / 100.0)
 }
 
-/// 1024 as 1 KiB.
-fn bytes(value: f64) -> String {
+/// Formats a size with a binary unit, such as 1024 as `1 KiB`.
+fn format_bytes(value: f64) -> String {
     const UNIT: f64 = 1024.0;
     match value {
         0.0..UNIT => format!("{value} B"),

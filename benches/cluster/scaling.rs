@@ -1,4 +1,4 @@
-//! What a write costs with more nodes, larger commands, a longer log.
+//! Measures how writes scale with the number of nodes, the payload size and the log length.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ async fn start(medium: &str, count: u64) -> Result<Cluster, Failure> {
     if medium == MEDIA[0] { Cluster::in_memory(count).await } else { Cluster::durable(count).await }
 }
 
-/// 64 clients, and more and more nodes.
-#[allow(clippy::cast_precision_loss)] // a plot, for people
+/// Prints the throughput and latency of 64 clients for 1, 3, 5 and 7 nodes.
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 pub(crate) async fn nodes(rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     header("writes, by number of nodes");
     for medium in MEDIA {
@@ -36,8 +36,8 @@ pub(crate) async fn nodes(rounds: usize, time: Duration, plots: &mut Plots) -> R
     Ok(())
 }
 
-/// Larger and larger commands; fewer clients with the largest, so that what is under way stays within the budget.
-#[allow(clippy::cast_precision_loss)] // megabytes, for people
+/// Prints the throughput and latency by payload size. Large payloads get fewer clients, to keep the bytes in flight within the node's budget.
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 pub(crate) async fn payload(rounds: usize, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     header("writes, by payload");
     let sizes = [(16, 256), (256, 256), (1 << 10, 256), (4 << 10, 256), (16 << 10, 64), (64 << 10, 16)];
@@ -57,19 +57,19 @@ pub(crate) async fn payload(rounds: usize, time: Duration, plots: &mut Plots) ->
     Ok(())
 }
 
-/// So many clients fill the log.
-const FILLERS: usize = 1024;
+/// Number of clients that fill the log.
+const FILL_CLIENTS: usize = 1024;
 const SHORT_BYTES: usize = 16;
 
-/// A log that is never compacted grows to so many entries, each of a single short command. Each row is the median of what
-/// was measured since the row before.
-#[allow(clippy::cast_precision_loss)] // a plot, for people
+/// Prints the time per entry while a log without compaction grows to `entries` entries, each with one short command. A row shows the median
+/// of the measurements since the previous row.
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 pub(crate) async fn log_length(entries: u64, time: Duration, plots: &mut Plots) -> Result<(), Failure> {
     let config =
         NodeConfig::default().entry_bytes_max(1).snapshot_every_bytes(0).snapshot_every_entries(u64::MAX);
     let cluster = Cluster::durable_with::<MeasuredEngine>(3, config).await?;
     println!(
-        "\n| entries of {SHORT_BYTES} bytes in the log, TCP and files, {FILLERS} clients | us per entry | all three nodes' memory, MiB |"
+        "\n| entries of {SHORT_BYTES} bytes in the log, TCP and files, {FILL_CLIENTS} clients | us per entry | all three nodes' memory, MiB |"
     );
     println!("|---|---|---|");
     let mut points = Vec::new();
@@ -78,7 +78,7 @@ pub(crate) async fn log_length(entries: u64, time: Duration, plots: &mut Plots) 
     for length in lengths.chain([entries]) {
         let mut costs = Vec::new();
         while cluster.leader().status().last.0 < length {
-            let outcome = cluster.writes(FILLERS, 1, SHORT_BYTES, time / 20).await?;
+            let outcome = cluster.writes(FILL_CLIENTS, 1, SHORT_BYTES, time / 20).await?;
             if outcome.per_second > 0.0 {
                 costs.push(1e6 / outcome.per_second);
             }
@@ -86,9 +86,9 @@ pub(crate) async fn log_length(entries: u64, time: Duration, plots: &mut Plots) 
         if !costs.is_empty() {
             let cost = median(&costs);
             points.push((length as f64, cost));
-            let held =
+            let resident =
                 memory(std::process::id(), "VmRSS:").map_or("-".into(), |bytes| (bytes >> 20).to_string());
-            println!("| {length} | {cost:.2} | {held} |");
+            println!("| {length} | {cost:.2} | {resident} |");
         }
     }
     cluster.stop().await;

@@ -1,4 +1,4 @@
-//! How long a start takes: from there to the first answer to a write.
+//! Measures the startup time: from the start of a node to the response to its first write.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,9 +13,9 @@ use benches::sink::Sink;
 
 type Address = (u64, String);
 
-/// Starts a node, and waits for the answer to its first write.
+/// Starts a node, and waits for the response to its first write. Returns the node and the elapsed time.
 async fn start(dir: &Path, id: u64, addresses: &[Address]) -> Result<(Node<Sink>, Duration), Failure> {
-    let address = &addresses.iter().find(|(node, _)| *node == id).ok_or("it is a member")?.1;
+    let address = &addresses.iter().find(|(node, _)| *node == id).ok_or("the node has no address")?.1;
     let begin = Instant::now();
     let node = Node::builder("starts", id, addresses.iter().map(|(node, _)| *node), Sink::default())
         .storage(FileLog::open(dir.join(id.to_string()))?)
@@ -26,13 +26,14 @@ async fn start(dir: &Path, id: u64, addresses: &[Address]) -> Result<(Node<Sink>
     Ok((node, begin.elapsed()))
 }
 
+/// Starts all nodes concurrently. Returns the nodes and the longest startup time.
 async fn start_all(dir: &Path, addresses: &[Address]) -> Result<(Vec<Node<Sink>>, Duration), Failure> {
     let started = try_join_all(addresses.iter().map(|(id, _)| start(dir, *id, addresses))).await?;
     let last = started.iter().map(|(_, time)| *time).max().unwrap_or_default();
     Ok((started.into_iter().map(|(node, _)| node).collect(), last))
 }
 
-/// A lone node, one member of three, and all three, over TCP with files. The log is small.
+/// Prints the startup times of a single-node cluster, of 1 follower, and of all 3 nodes, over TCP with a small file log.
 pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
     let mut times: [Vec<f64>; 5] = Default::default();
     for _ in 0..rounds {
@@ -51,8 +52,10 @@ pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
         }
         let (nodes, time) = start_all(dir.path(), &addresses).await?;
         took.push(time);
-        let follower =
-            nodes.iter().position(|node| node.status().leader != Some(node.id())).ok_or("one follows")?;
+        let follower = nodes
+            .iter()
+            .position(|node| node.status().leader != Some(node.id()))
+            .ok_or("the cluster has no follower")?;
         nodes[follower].shutdown().await;
         let (again, time) = start(dir.path(), nodes[follower].id().0, &addresses).await?;
         took.push(time);
@@ -66,7 +69,7 @@ pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
         }
         times.iter_mut().zip(took).for_each(|(times, time)| times.push(time.as_secs_f64() * 1e3));
     }
-    println!("\n| starts, TCP and files | ms until the first write is answered |\n|---|---|");
+    println!("\n| starts, TCP and files | ms until the first write completes |\n|---|---|");
     let names = [
         "a lone node, new",
         "a lone node, again",

@@ -1,6 +1,6 @@
-//! What a write costs besides time: allocations and system calls. A benchmark of its own, because counting costs time.
+//! Counts the allocations and system calls of a write. This is a separate benchmark, because counting distorts timing.
 //!
-//! `cargo bench --bench costs` prints both tables. System calls are counted by `perf`, where it is installed and allowed to.
+//! `cargo bench --bench costs` prints both tables. System calls are counted only if `perf` is installed and permitted.
 
 use std::alloc::System;
 use std::process;
@@ -17,13 +17,13 @@ use benches::clusters::{Cluster, PAYLOAD_BYTES, command};
 #[global_allocator]
 static COUNTING: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// Counts allocations and system calls of clusters in this process; clients included, which ask at the leader.
+/// Counts allocations and system calls of clusters in this process, including those of the clients, which write to the leader.
 #[derive(Parser)]
 struct Options {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
-    /// What `cargo bench` says to every benchmark.
+    /// Ignored. `cargo bench` passes this flag to every benchmark.
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -37,22 +37,23 @@ async fn main() -> Result<(), Failure> {
     system_calls(time).await
 }
 
-/// 64 commands that come together in each of both ways.
-const TOGETHER: [(&str, usize, usize); 2] =
+/// The 2 ways to submit 64 commands at once: the row's name, the number of clients, and the commands per call.
+const WORKLOADS: [(&str, usize, usize); 2] =
     [("64 clients, a command each", BATCH, 1), ("a client, propose_batch of 64", 1, BATCH)];
 
-#[allow(clippy::cast_precision_loss)] // ratios, for people
+/// Prints the allocations for each batch of 64 commands.
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn allocations(time: Duration) -> Result<(), Failure> {
     println!(
         "| allocations per 64 commands of {PAYLOAD_BYTES} bytes | one node, in memory | three nodes, in memory | three nodes, TCP and files |"
     );
     println!("|---|---|---|---|");
     let clusters = [Cluster::in_memory(1).await?, Cluster::in_memory(3).await?, Cluster::durable(3).await?];
-    for (name, clients, batch) in TOGETHER {
+    for (name, clients, batch) in WORKLOADS {
         let mut cells = Vec::new();
         for cluster in &clusters {
             let commands = || cluster.leader().read(|sink| sink.0);
-            // Buffers grow to their size.
+            // Warm up, so that buffers reach their final capacity.
             cluster.writes(clients, batch, PAYLOAD_BYTES, time).await?;
             let before = commands().await?;
             let region = Region::new(COUNTING);
@@ -65,7 +66,7 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
     }
     let mut cells = Vec::new();
     for cluster in &clusters {
-        cells.push(of_the_call(cluster).await?.to_string());
+        cells.push(call_allocations(cluster).await?.to_string());
     }
     println!("| of these, the call's own | {} |", cells.join(" | "));
     for cluster in clusters {
@@ -74,22 +75,22 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a call of `propose_batch` allocates before any node hears of it.
-async fn of_the_call(cluster: &Cluster) -> Result<usize, Failure> {
+/// Returns the allocations of a call of `propose_batch` itself, before any node receives the request.
+async fn call_allocations(cluster: &Cluster) -> Result<usize, Failure> {
     let mut fewest = usize::MAX;
     for _ in 0..BATCH {
         let commands = std::iter::repeat_n(command(PAYLOAD_BYTES)?, BATCH);
         let region = Region::new(COUNTING);
         let written = cluster.leader().propose_batch(commands);
         let change = region.change();
-        // More is a queue that grows.
+        // Take the minimum, because a call may also grow a queue.
         fewest = fewest.min(change.allocations + change.reallocations);
         written.await?;
     }
     Ok(fewest)
 }
 
-/// All, and those that are most of them.
+/// The `perf` events: all system calls, and then the most frequent system calls.
 const CALLS: [&str; 8] = [
     "raw_syscalls:sys_enter",
     "syscalls:sys_enter_fdatasync",
@@ -100,10 +101,11 @@ const CALLS: [&str; 8] = [
     "syscalls:sys_enter_epoll_wait",
     "syscalls:sys_enter_futex",
 ];
-/// Until `perf` has attached itself.
-const ATTACH: Duration = Duration::from_millis(500);
+/// Time that `perf` is given to attach to this process.
+const ATTACH_DELAY: Duration = Duration::from_millis(500);
 
-#[allow(clippy::cast_precision_loss)] // ratios, for people
+/// Prints the system calls per write.
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn system_calls(time: Duration) -> Result<(), Failure> {
     let names = CALLS.map(|event| event.rsplit("sys_enter_").next().unwrap_or(event));
     println!(
@@ -112,7 +114,7 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
     );
     println!("|---|---|{}", "---|".repeat(CALLS.len()));
     let cluster = Cluster::durable(3).await?;
-    // The first commands are applied on a thread, which costs calls of its own.
+    // Warm up, so that one-time costs are not counted.
     cluster.writes(64, 1, PAYLOAD_BYTES, time).await?;
     for (name, clients, batch) in [
         ("one at a time", 1, 1),
@@ -125,18 +127,19 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
         let before = commands().await?;
         let mut perf = Command::new("perf");
         perf.args(["stat", "-x", ",", "-e", &CALLS.join(","), "-p", &process::id().to_string()]);
-        perf.args(["sleep", &(2 * ATTACH + 2 * time).as_secs_f64().to_string()]);
-        let (counted, written) = tokio::join!(perf.output(), async {
-            sleep(ATTACH).await;
+        perf.args(["sleep", &(2 * ATTACH_DELAY + 2 * time).as_secs_f64().to_string()]);
+        let (perf_output, written) = tokio::join!(perf.output(), async {
+            sleep(ATTACH_DELAY).await;
             cluster.writes(clients, batch, PAYLOAD_BYTES, time).await
         });
         written?;
         let writes = commands().await? - before;
-        // Without perf there is nothing to tell.
-        let counted =
-            counted.map(|output| String::from_utf8_lossy(&output.stderr).into_owned()).unwrap_or_default();
+        // If `perf` is unavailable, the cells show "-".
+        let perf_output = perf_output
+            .map(|output| String::from_utf8_lossy(&output.stderr).into_owned())
+            .unwrap_or_default();
         let cells = CALLS.map(|event| {
-            let calls = calls_of(&counted, event);
+            let calls = event_count(&perf_output, event);
             calls.map_or("-".to_owned(), |calls| format!("{:.3}", calls as f64 / writes as f64))
         });
         println!("| {name} | {clients} | {} |", cells.join(" | "));
@@ -145,8 +148,8 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The count of one event in what `perf stat -x ,` prints.
-fn calls_of(counted: &str, event: &str) -> Option<u64> {
-    let line = counted.lines().find(|line| line.split(',').any(|field| field == event))?;
+/// Returns the count of `event` in the output of `perf stat -x ,`.
+fn event_count(perf_output: &str, event: &str) -> Option<u64> {
+    let line = perf_output.lines().find(|line| line.split(',').any(|field| field == event))?;
     line.split(',').next()?.parse().ok()
 }

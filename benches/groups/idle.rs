@@ -1,6 +1,6 @@
-//! What idle groups cost a process, and how long they take to be led again after one of three processes is killed, and after its restart.
+//! Measures the CPU time and memory of idle groups, and their failover time when 1 of 3 hosts is killed and restarted.
 //!
-//! Each host is a process with `#[tokio::main]`, files, TCP and the defaults. Every group has had one write. Linux only.
+//! Each host is a process with `#[tokio::main]`, a file log, TCP and the default configuration. Every group has had one write. Linux only.
 //!
 //! `cargo bench --bench idle_groups -- [--groups 10000] [--seconds 5]`
 
@@ -15,6 +15,7 @@ use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate::config::HostConfig;
+use quorate::engine::{DefaultEngine, Engine};
 use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
 use quorate::{Host, Node, NodeId, Tcp};
@@ -24,31 +25,34 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const IDS: [u64; 3] = [1, 2, 3];
-/// Groups that are started at once.
-const STEP: u32 = 500;
+/// Number of groups that are started at once.
+const START_BATCH: u32 = 500;
 
-/// One host: `FOLDER ID RESTS ADDRESS`. Answers with its address, and then takes orders.
+/// Runs one host as a child process, with the arguments `DIRECTORY ID QUIESCES ADDRESS`. Prints its address, reads its peers, and then
+/// serves the parent's requests.
 #[tokio::main]
 async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
-    let [folder, id, rests, address] = &arguments[..] else { return Err("a host has four arguments".into()) };
-    let (id, mut orders, listener) =
-        (id.parse::<u64>()?, process::orders(), Tcp::listen(address.clone()).await?);
-    process::answer(listener.local_addr());
-    let peers = orders.recv().await.ok_or("no peers were given")?;
+    let [directory, id, quiesces, address] = &arguments[..] else {
+        return Err("a host needs the arguments DIRECTORY ID QUIESCES ADDRESS".into());
+    };
+    let (id, mut requests, listener) =
+        (id.parse::<u64>()?, process::requests(), Tcp::listen(address.clone()).await?);
+    process::respond(listener.local_addr());
+    let peers = requests.recv().await.ok_or("no peers were given")?;
     let tcp = listener.with_peers(id, &process::peers(&peers.split(' ').collect::<Vec<_>>())?[..]);
-    let config = HostConfig::default().rests(rests.parse()?);
+    let config = HostConfig::default().rests(quiesces.parse()?);
     let host = Host::builder("bench", id)
-        .storage(SharedFileLog::open(folder)?)
+        .storage(SharedFileLog::open(directory)?)
         .transport(tcp)
         .config(config)
         .start()?;
     let mut groups: Vec<Node<Sink>> = Vec::new();
-    process::answer("started");
-    while let Some(order) = orders.recv().await {
-        let (order, argument) = order.split_once(' ').ok_or("an order has an argument")?;
+    process::respond("started");
+    while let Some(request) = requests.recv().await {
+        let (request, argument) = request.split_once(' ').ok_or("a request lacks its argument")?;
         let argument: u64 = argument.parse()?;
         let led = |node: &&Node<Sink>| node.known_leader().is_some_and(|leader| leader != NodeId(argument));
-        process::answer(match order {
+        process::respond(match request {
             "start" => {
                 for group in groups.len() as u32 + 1..=argument as u32 {
                     groups.push(host.group(group, IDS, Sink(0)).start()?);
@@ -62,7 +66,7 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
                     .len()
             }
             "led-without" => groups.iter().filter(led).count(),
-            "resting" => host.status().resting,
+            "quiescent" => host.status().resting,
             "leading" => host.status().leading,
             _ => HEAP.stats().bytes_allocated - HEAP.stats().bytes_deallocated,
         });
@@ -70,57 +74,61 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The 3 host processes, and the number of groups that they have started.
 struct Hosts {
     processes: Vec<Process>,
     addresses: Vec<String>,
     groups: u32,
 }
 
-fn spawn(folder: &Path, id: u64, rests: bool, address: &str) -> Result<(Process, String), Failure> {
-    let folder = folder.join(id.to_string()).display().to_string();
-    let mut process = Process::start([folder, id.to_string(), rests.to_string(), address.to_owned()])?;
-    let address = process.answer()?;
+/// Starts the process of host `id`, and returns it with the address at which it listens.
+fn spawn(directory: &Path, id: u64, quiesces: bool, address: &str) -> Result<(Process, String), Failure> {
+    let directory = directory.join(id.to_string()).display().to_string();
+    let mut process = Process::start([directory, id.to_string(), quiesces.to_string(), address.to_owned()])?;
+    let address = process.read_response()?;
     Ok((process, address))
 }
 
-fn ask(process: &mut Process, order: &str, argument: u32) -> Result<f64, Failure> {
-    Ok(process.ask(format!("{order} {argument}"))?.parse()?)
+/// Sends a request to a host, and returns the number in its response.
+fn ask(process: &mut Process, request: &str, argument: u32) -> Result<f64, Failure> {
+    Ok(process.ask(format!("{request} {argument}"))?.parse()?)
 }
 
 impl Hosts {
-    fn start(folder: &Path, rests: bool) -> Result<Self, Failure> {
+    fn start(directory: &Path, quiesces: bool) -> Result<Self, Failure> {
         let spawned: Result<Vec<_>, _> =
-            IDS.iter().map(|id| spawn(folder, *id, rests, "127.0.0.1:0")).collect();
+            IDS.iter().map(|id| spawn(directory, *id, quiesces, "127.0.0.1:0")).collect();
         let (processes, addresses) = spawned?.into_iter().unzip();
         let mut hosts = Self { processes, addresses, groups: 0 };
-        (0..IDS.len()).try_for_each(|at| hosts.introduce(at))?;
+        (0..IDS.len()).try_for_each(|at| hosts.send_peers(at))?;
         Ok(hosts)
     }
 
-    fn introduce(&mut self, at: usize) -> Result<(), Failure> {
+    /// Sends the addresses of all hosts to the host at position `at`, and waits until that host has started.
+    fn send_peers(&mut self, at: usize) -> Result<(), Failure> {
         let peers: Vec<_> =
             IDS.iter().zip(&self.addresses).map(|(id, address)| format!("{id}={address}")).collect();
         self.processes[at].ask(peers.join(" ")).map(drop)
     }
 
-    /// The mean of all hosts' answers.
-    fn mean(&mut self, order: &str, argument: u32) -> Result<f64, Failure> {
-        let answers = self
+    /// Sends a request to every host, and returns the mean of the responses.
+    fn mean(&mut self, request: &str, argument: u32) -> Result<f64, Failure> {
+        let responses = self
             .processes
             .iter_mut()
-            .map(|process| ask(process, order, argument))
+            .map(|process| ask(process, request, argument))
             .collect::<Result<Vec<_>, _>>()?;
-        Ok(answers.iter().sum::<f64>() / f64::from(answers.len() as u32))
+        Ok(responses.iter().sum::<f64>() / f64::from(responses.len() as u32))
     }
 
-    /// Waits until each host answers with the number of groups.
-    fn until_all(&mut self, order: &str, argument: u32) -> Result<(), Failure> {
+    /// Repeats a request until every host responds with the total number of groups.
+    fn until_all(&mut self, request: &str, argument: u32) -> Result<(), Failure> {
         let began = Instant::now();
-        while self.mean(order, argument)? < f64::from(self.groups) {
+        while self.mean(request, argument)? < f64::from(self.groups) {
             if began.elapsed() > Duration::from_secs(120) {
                 return Err(format!(
-                    "only {} of {} groups are {order}",
-                    self.mean(order, argument)?,
+                    "only {} of {} groups are {request}",
+                    self.mean(request, argument)?,
                     self.groups
                 )
                 .into());
@@ -130,27 +138,31 @@ impl Hosts {
         Ok(())
     }
 
-    fn grow(&mut self, groups: u32, rests: bool) -> Result<(), Failure> {
+    /// Starts groups until there are `groups`, and writes once to each. If `quiesces` is true, waits until they are quiescent.
+    fn grow(&mut self, groups: u32, quiesces: bool) -> Result<(), Failure> {
         while self.groups < groups {
             let before = self.groups;
-            self.groups = groups.min(before + STEP);
+            self.groups = groups.min(before + START_BATCH);
             self.mean("start", self.groups)?;
             self.until_all("led-without", 0)?;
             ask(&mut self.processes[0], "write", before)?;
-            if rests {
-                self.until_all("resting", 0)?;
+            if quiesces {
+                self.until_all("quiescent", 0)?;
             }
         }
         Ok(())
     }
 
+    /// Returns the resident bytes of the first host.
     fn resident(&self) -> Result<u64, Failure> {
         memory(self.processes[0].id(), "VmRSS:")
     }
 
-    /// Prints what the first host takes while it is idle. `empty` is its heap and resident memory without groups, `half` the latter with
-    /// half of them: that includes what a start of [`STEP`] groups needs for a moment, and the allocator keeps.
-    #[allow(clippy::cast_precision_loss)] // sizes of a benchmark
+    /// Prints the resource usage of the first host while it is idle.
+    ///
+    /// `empty` is the host's heap and resident bytes with only 1 group. `half` is its resident bytes with half of the groups, which includes
+    /// the memory that the allocator retains after a start of [`START_BATCH`] groups.
+    #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     fn print_idle(
         &mut self,
         state: &str,
@@ -160,10 +172,10 @@ impl Hosts {
     ) -> Result<(), Failure> {
         let id = self.processes[0].id();
         thread::sleep(time / 2);
-        let (before, began) = (processor_time(id)?, Instant::now());
+        let (before, began) = (cpu_time(id)?, Instant::now());
         thread::sleep(time);
         let share =
-            100.0 * processor_time(id)?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
+            100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
         let each = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
         let resident = each(self.resident()?.saturating_sub(empty.1) as f64);
         let further = 2.0 * each(self.resident()?.saturating_sub(half) as f64);
@@ -177,21 +189,21 @@ impl Hosts {
         Ok(())
     }
 
-    /// Kills the third host, and starts it again.
-    fn fail_over(&mut self, folder: &Path) -> Result<String, Failure> {
+    /// Kills the third host and restarts it. Returns the table row with the failover and recovery times.
+    fn fail_over(&mut self, directory: &Path) -> Result<String, Failure> {
         let led = ask(&mut self.processes[2], "leading", 0)?;
         let killed = Instant::now();
         self.processes.pop();
         self.until_all("led-without", 3)?;
         let led_again = killed.elapsed().as_secs_f64();
-        self.until_all("resting", 0)?;
+        self.until_all("quiescent", 0)?;
         let started = Instant::now();
-        self.processes.push(spawn(folder, 3, true, &self.addresses[2])?.0);
-        self.introduce(2)?;
+        self.processes.push(spawn(directory, 3, true, &self.addresses[2])?.0);
+        self.send_peers(2)?;
         ask(&mut self.processes[2], "start", self.groups)?;
         self.until_all("led-without", 0)?;
         let follows = started.elapsed().as_secs_f64();
-        self.until_all("resting", 0)?;
+        self.until_all("quiescent", 0)?;
         Ok(format!(
             "| {} | {led} | {led_again:.2} | {follows:.2} | {:.2} |",
             self.groups,
@@ -200,12 +212,12 @@ impl Hosts {
     }
 }
 
-/// Of all threads that a process has now.
-fn processor_time(process: u32) -> Result<Duration, Failure> {
+/// Returns the CPU time of all current threads of a process.
+fn cpu_time(process: u32) -> Result<Duration, Failure> {
     let mut nanos = 0;
     for thread in fs::read_dir(format!("/proc/{process}/task"))? {
-        let told = fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
-        nanos += told.split(' ').next().and_then(|nanos| nanos.parse::<u64>().ok()).unwrap_or_default();
+        let schedstat = fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
+        nanos += schedstat.split(' ').next().and_then(|nanos| nanos.parse::<u64>().ok()).unwrap_or_default();
     }
     Ok(Duration::from_nanos(nanos))
 }
@@ -219,22 +231,26 @@ fn main() -> Result<(), Failure> {
         "| groups | % of a core | KiB of heap for each | KiB resident for each | for each of the second half | threads | open files |\n|---|---|---|---|---|---|---|"
     );
     let mut failovers = Vec::new();
-    for (rests, groups) in [(false, groups / 10), (true, groups / 10), (true, groups)] {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-        let mut hosts = Hosts::start(folder.path(), rests)?;
-        hosts.grow(1, rests)?;
+    for (quiesces, groups) in [(false, groups / 10), (true, groups / 10), (true, groups)] {
+        // Only a leader can quiesce a group.
+        if quiesces && !DefaultEngine::CAPABILITIES.leader {
+            continue;
+        }
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let mut hosts = Hosts::start(directory.path(), quiesces)?;
+        hosts.grow(1, quiesces)?;
         let empty = (ask(&mut hosts.processes[0], "heap", 0)?, hosts.resident()?);
-        hosts.grow(groups / 2, rests)?;
+        hosts.grow(groups / 2, quiesces)?;
         thread::sleep(time);
         let half = hosts.resident()?;
-        hosts.grow(groups, rests)?;
-        hosts.print_idle(if rests { "resting" } else { "awake" }, time, empty, half)?;
-        if rests {
-            failovers.push(hosts.fail_over(folder.path())?);
+        hosts.grow(groups, quiesces)?;
+        hosts.print_idle(if quiesces { "quiescent" } else { "active" }, time, empty, half)?;
+        if quiesces {
+            failovers.push(hosts.fail_over(directory.path())?);
         }
     }
     println!(
-        "\n| groups | led by the killed host | s until all are led again | s from its start until it follows in all | and rests |"
+        "\n| groups | led by the killed host | s until all have a leader again | s from its restart until it follows in all | until all are quiescent |"
     );
     println!("|---|---|---|---|---|\n{}", failovers.join("\n"));
     Ok(())

@@ -1,7 +1,7 @@
-//! Durable writes of 256 clients that are spread over more and more groups, and what a heavy group does to an idle one.
+//! Measures durable writes of 256 clients over a growing number of groups, and the latency of an idle group beside a heavily loaded group.
 //!
-//! Three hosts and their clients share this process and one disk. They talk over TCP, and have the defaults. Each host has a runtime of one
-//! thread, on which the clients of the groups that it leads run, too. With `--workers N` all share one runtime of so many threads instead.
+//! 3 hosts and their clients share this process and one disk. The hosts use TCP and the default configuration. Each host has a runtime with
+//! 1 thread, which also runs the clients of the groups that the host leads. With `--workers N`, all hosts share one runtime with N threads.
 //!
 //! `cargo bench --bench groups -- [--millis 2000] [--rounds 5] [--groups-max 1024] [--only GROUPS] [--workers N]`
 
@@ -17,6 +17,7 @@ use benches::process::number;
 use benches::sink::Sink;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
+use quorate::engine::{DefaultEngine, Engine};
 use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
 use quorate::{FileLog, Host, Node, Tcp};
@@ -28,18 +29,20 @@ use tokio::time::sleep;
 const CLIENTS: usize = 256;
 const COMMAND: Raw = Raw(Bytes::from_static(&[7; 256]));
 const IDS: [u64; 3] = [1, 2, 3];
-/// Writes to each group before it is measured.
+/// Number of writes to each group before it is measured.
 const WARM_UP: usize = 300;
 
+/// A cluster of 3 hosts with their groups, or of 3 standalone nodes.
 struct Cluster {
-    /// Empty for nodes without hosts.
+    /// Empty if the nodes are standalone.
     hosts: Vec<Host>,
     /// The members of each group.
     groups: Vec<Vec<Node<Sink>>>,
     runtimes: [Handle; 3],
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
+/// Returns the connected TCP transports of 3 members.
 async fn transports() -> Result<Vec<Tcp>, Failure> {
     let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
     let peers: Vec<_> =
@@ -48,13 +51,13 @@ async fn transports() -> Result<Vec<Tcp>, Failure> {
 }
 
 impl Cluster {
-    /// With 0 groups: one group of nodes without hosts.
+    /// Starts 3 hosts with `groups` groups, and warms them up. If `groups` is 0, starts 3 standalone nodes instead.
     async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let (mut hosts, mut alone) = (Vec::new(), Vec::new());
         for (id, tcp) in IDS.into_iter().zip(transports().await?) {
-            let _within = runtimes[id as usize - 1].enter();
-            let path = folder.path().join(id.to_string());
+            let _entered = runtimes[id as usize - 1].enter();
+            let path = directory.path().join(id.to_string());
             if groups == 0 {
                 alone.push(
                     Node::builder("bench", id, IDS, Sink(0))
@@ -70,7 +73,7 @@ impl Cluster {
         let members = |group| hosts.iter().map(|host| host.group(group, IDS, Sink(0)).start()).collect();
         let groups =
             if groups == 0 { vec![alone] } else { (1..=groups).map(members).collect::<Result<_, _>>()? };
-        let cluster = Self { hosts, groups, runtimes: runtimes.clone(), _folder: folder };
+        let cluster = Self { hosts, groups, runtimes: runtimes.clone(), _directory: directory };
         for leaders in cluster.leaders().await?.chunks(64) {
             try_join_all(leaders.iter().flat_map(|leader| (0..WARM_UP).map(|_| leader.propose(COMMAND))))
                 .await?;
@@ -78,6 +81,7 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Returns the leader of each group.
     async fn leaders(&self) -> Result<Vec<Node<Sink>>, Failure> {
         let mut leaders = Vec::new();
         for members in &self.groups {
@@ -87,7 +91,8 @@ impl Cluster {
         Ok(leaders)
     }
 
-    /// The clients are divided among the hosts as the groups are. Each has its own groups if there are enough, and writes to them in turn.
+    /// Runs closed-loop writes to the groups of `leaders`. Each host gets clients in proportion to the groups that it leads. A client writes to
+    /// its groups round-robin, and shares them with other clients only if there are too few groups.
     async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Outcome, Failure> {
         let (mut loads, mut groups_before) = (Vec::new(), 0);
         for (id, runtime) in IDS.into_iter().zip(&self.runtimes) {
@@ -95,9 +100,9 @@ impl Cluster {
             let clients_of = |groups| CLIENTS * groups / leaders.len();
             let clients = clients_of(groups_before + led.len()) - clients_of(groups_before);
             groups_before += led.len();
-            let turns: Arc<Vec<AtomicUsize>> = Arc::new((0..clients).map(AtomicUsize::new).collect());
+            let cursors: Arc<Vec<AtomicUsize>> = Arc::new((0..clients).map(AtomicUsize::new).collect());
             let write = move |client: usize| {
-                let written = led[turns[client].fetch_add(clients, Relaxed) % led.len()].propose(COMMAND);
+                let written = led[cursors[client].fetch_add(clients, Relaxed) % led.len()].propose(COMMAND);
                 async { written.await.map(drop) }
             };
             loads.push(runtime.spawn(closed_loop(clients, time, 8, write)));
@@ -117,41 +122,46 @@ impl Cluster {
     }
 }
 
-/// The latency of single writes with pauses between them. A thread makes the pauses, because the runtime's timer has a resolution of 1 ms.
-async fn seldom(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -> Result<Latency, Failure> {
+/// Measures the latency of single writes, 1.5 to 3.5 ms apart. A thread sleeps between them, because tokio's timer has a resolution of 1 ms.
+async fn sparse_writes(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -> Result<Latency, Failure> {
     let (runtime, leader) = (&cluster.runtimes[leader.id().0 as usize - 1], leader.clone());
     let writes = async move {
         let (began, mut latency) = (Instant::now(), Latency::default());
         for pause_micros in (1500..3500).step_by(137).cycle().take_while(|_| began.elapsed() < time) {
-            let asked = spawn_blocking(move || {
+            let sent_at = spawn_blocking(move || {
                 thread::sleep(Duration::from_micros(pause_micros));
                 Instant::now()
             });
-            let asked = asked.await?;
+            let sent_at = sent_at.await?;
             leader.propose(COMMAND).await?;
-            latency.record(asked.elapsed());
+            latency.record(sent_at.elapsed());
         }
         Ok(latency)
     };
     runtime.spawn(writes).await?
 }
 
-/// Prints what the first group, when it is heavy, does to another one, which the same host leads or not. Percentiles are of all rounds
-/// together: one has too few writes for a p99.
-async fn beside(
+/// Prints the latency of an idle group, alone and while the first group is heavily loaded. `has_same_leader` selects an idle group with the
+/// same leader as the loaded group. The percentiles cover all rounds, because one round has too few writes for a p99.
+async fn print_idle_latency(
     cluster: &Cluster,
-    (what, has_same_leader): (&str, bool),
-    (time, rounds): (Duration, u64),
+    label: &str,
+    has_same_leader: bool,
+    time: Duration,
+    rounds: u64,
 ) -> Result<(), Failure> {
     let leaders = cluster.leaders().await?;
     let (heavy, others) = leaders.split_at(1);
-    let is_meant = |other: &&Node<Sink>| (other.id() == heavy[0].id()) == has_same_leader;
-    let idle = others.iter().find(is_meant).ok_or("the groups are not led by the hosts in turn")?;
+    let has_wanted_leader = |other: &&Node<Sink>| (other.id() == heavy[0].id()) == has_same_leader;
+    let idle = others
+        .iter()
+        .find(has_wanted_leader)
+        .ok_or("the leaders of the groups are not spread over the hosts")?;
     let ([mut alone, mut beside], mut rates) = (<[Latency; 2]>::default(), Vec::new());
     for _ in 0..rounds {
-        alone.add(&seldom(cluster, idle, time).await?);
+        alone.add(&sparse_writes(cluster, idle, time).await?);
         let (load, measured) =
-            tokio::try_join!(cluster.load(heavy, time), seldom(cluster, idle, time * 6 / 5))?;
+            tokio::try_join!(cluster.load(heavy, time), sparse_writes(cluster, idle, time * 6 / 5))?;
         beside.add(&measured);
         rates.push(load.per_second);
     }
@@ -159,17 +169,21 @@ async fn beside(
         let (alone, beside) = (alone.ms_at(quantile), beside.ms_at(quantile));
         format!("{alone:.2} / {beside:.2} / {:.2}", beside / alone)
     });
-    println!("| {what} | {p50} | {p99} | {:.0} |", median(&rates));
+    println!("| {label} | {p50} | {p99} | {:.0} |", median(&rates));
     Ok(())
 }
 
-async fn neighbours(cluster: &Cluster, duration: (Duration, u64)) -> Result<(), Failure> {
+/// Prints the table that shows how a heavily loaded group affects an idle group's latency.
+async fn print_interference(cluster: &Cluster, time: Duration, rounds: u64) -> Result<(), Failure> {
     println!(
         "\n| an idle group | p50 in ms alone / beside a heavy group / ratio | p99 | that group's writes per second |"
     );
     println!("|---|---|---|---|");
-    beside(cluster, ("led by the same host", true), duration).await?;
-    beside(cluster, ("led by another host", false), duration).await?;
+    print_idle_latency(cluster, "led by the same host", true, time, rounds).await?;
+    // With a leaderless engine, the first host proposes for every group.
+    if DefaultEngine::CAPABILITIES.leader {
+        print_idle_latency(cluster, "led by another host", false, time, rounds).await?;
+    }
     Ok(())
 }
 
@@ -184,13 +198,14 @@ fn main() -> Result<(), Failure> {
     runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))
 }
 
+/// Measures each number of groups in rotating order, and prints the tables.
 async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     let (time, rounds) = (Duration::from_millis(number("--millis", 2000)?), number("--rounds", 5)?);
-    let (most, only) = (number("--groups-max", 1024)? as u32, number("--only", 1)? as u32);
+    let (groups_max, only) = (number("--groups-max", 1024)? as u32, number("--only", 1)? as u32);
     let counts: Vec<u32> = if only > 1 {
         vec![1, only]
     } else {
-        [1, 0, 16, 256, 1024].into_iter().filter(|count| *count <= most).collect()
+        [1, 0, 16, 256, 1024].into_iter().filter(|count| *count <= groups_max).collect()
     };
     let mut clusters = Vec::new();
     for count in &counts {
@@ -199,7 +214,7 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     let mut results = vec![[const { Vec::new() }; 3]; counts.len()];
     for round in 0..rounds as usize {
         for at in (0..counts.len()).map(|at| (at + round) % counts.len()) {
-            // Groups that are still awake would take processor time from the next measurement.
+            // Let the previous cluster's groups quiesce, or they would take CPU time from this measurement.
             sleep(time.min(Duration::from_millis(1300))).await;
             let Outcome { per_second, latency } =
                 clusters[at].load(&clusters[at].leaders().await?, time).await?;
@@ -223,7 +238,7 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
         );
     }
     if let Some(at) = counts.iter().position(|count| *count == 16) {
-        neighbours(&clusters[at], (time, rounds)).await?;
+        print_interference(&clusters[at], time, rounds).await?;
     }
     join_all(clusters.into_iter().map(Cluster::stop)).await;
     Ok(())

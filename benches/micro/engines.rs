@@ -1,4 +1,4 @@
-//! Three engines in one thread, their logs in memory: commands committed, so many at a time.
+//! Measures the commit throughput of 3 engines in one thread with in-memory logs, by the number of commands in flight.
 
 use bytes::Bytes;
 use divan::Bencher;
@@ -7,14 +7,14 @@ use quorate::engine::Engine;
 
 use crate::trio::Trio;
 
-/// Bytes of a command.
+/// Size of a command, in bytes.
 const PAYLOAD: usize = 256;
-/// So many rounds count as one sample.
+/// Number of rounds in one sample.
 const ROUNDS: u32 = 8;
 const SAMPLES: u32 = 50;
 const IN_FLIGHT: [usize; 3] = [1, 64, 1024];
 
-/// One entry holds all commands of a round, as `node` does it.
+/// Measures Raft. As in `node`, one entry holds all commands of a round.
 #[cfg(feature = "raft")]
 #[divan::bench(args = IN_FLIGHT, sample_count = SAMPLES, sample_size = ROUNDS)]
 fn raft(bencher: Bencher<'_, '_>, in_flight: usize) {
@@ -27,14 +27,15 @@ fn multi_paxos(bencher: Bencher<'_, '_>, in_flight: usize) {
     commit::<quorate::MultiPaxos>(bencher, in_flight);
 }
 
+/// Measures rounds that each commit `in_flight` commands.
 fn commit<E: Engine>(bencher: Bencher<'_, '_>, in_flight: usize) {
     let command = Bytes::from(vec![7; PAYLOAD]);
-    let mut trio = Trio::<E, true>::start(&command).expect("one of three comes to lead");
+    let mut trio = Trio::<E, true>::start(&command).expect("a leader is elected");
     let (mut proposed, before) = (0, trio.committed());
     bencher.counter(ItemsCount::new(in_flight)).bench_local(|| {
         proposed += in_flight as u64;
         trio.compact();
         trio.round(in_flight)
     });
-    assert_eq!(trio.committed() - before, proposed, "all that was proposed is committed");
+    assert_eq!(trio.committed() - before, proposed, "every proposed command is committed");
 }

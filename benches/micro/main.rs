@@ -1,14 +1,13 @@
-//! The small things that everything else is made of: engines bare, and the byte form of entries.
+//! Microbenchmarks of the engines without a runtime, and of the encoding of entries.
 //!
-//! `cargo bench --bench micro` prints the time of each, how much that is per second, and what is allocated. `-- engines`
-//! leaves out the rest.
+//! `cargo bench --bench micro` prints time, throughput and allocations. `-- engines` runs only the engines.
 
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod engines;
 mod records;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 #[path = "../shared/trio.rs"]
-#[allow(unreachable_pub, reason = "others use it as a library")]
+#[allow(unreachable_pub, reason = "`benches/peers` exports these items")]
 mod trio;
 
 use divan::AllocProfiler;

@@ -1,4 +1,4 @@
-//! The byte form of an entry, shared by disk and wire: made once, and checked by each reader.
+//! Measures the record encoding of an entry, which disk and wire share. The checksum is computed once, and verified by each reader.
 
 use bytes::{Bytes, BytesMut};
 use divan::Bencher;
@@ -13,7 +13,7 @@ fn entry(payload: usize) -> Entry {
     Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, Bytes::from(vec![7; payload]))
 }
 
-/// With its checksum.
+/// Measures the creation of an entry, including its checksum.
 #[divan::bench(args = PAYLOADS)]
 fn make(bencher: Bencher<'_, '_>, payload: usize) {
     let body = Bytes::from(vec![7; payload]);

@@ -1,7 +1,7 @@
-//! The ceiling: the data path of a replicated log without the log's meaning. Three files, each written and synced by a
-//! thread; sockets over the loopback; the leader's disk works beside the network; what queues leaves together. No
-//! terms, no checksums, no state machine, no recovery. A system that does all that cannot be much faster on this
-//! machine.
+//! [`Ceiling`]: an upper bound for the throughput of a replicated log on this machine. It does only the I/O of 3 nodes.
+//!
+//! Each node has a file and a thread that writes and syncs it. The nodes use loopback TCP. The leader writes in parallel with replication,
+//! and queued data is batched. There are no terms, checksums, state machine or recovery.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -19,12 +19,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 const FILE_BYTES: usize = 64 << 20;
-/// Frames on their way to a follower; what queues meanwhile leaves in the next.
+/// Maximum number of frames in flight to a follower. Entries that queue meanwhile go into the next frame.
 const FRAMES_MAX: usize = 4;
-/// Proposals taken in at once.
-const INTAKE_MAX: usize = 4096;
+/// Maximum number of proposals in one batch.
+const BATCH_MAX: usize = 4096;
 
-/// Bytes that end with entry `last`.
+/// The payloads of consecutive entries, up to the index `last`.
 struct Block {
     last: u64,
     bytes: Vec<u8>,
@@ -35,31 +35,31 @@ struct Proposal {
     done: oneshot::Sender<()>,
 }
 
-/// Something that the leader waits for.
-enum News {
-    /// Disk or follower `0 ..= 2` has everything up to this entry on disk.
+/// An acknowledgement that the leader receives.
+enum Ack {
+    /// A node (0 is the leader, 1 and 2 are the followers) has synced all entries up to an index.
     Durable(usize, u64),
 }
 
-/// The leader's end of it.
+/// The handle of a 3-node cluster that does the I/O of a replicated log without a consensus protocol.
 pub struct Ceiling {
     proposals: mpsc::UnboundedSender<Proposal>,
     tasks: Vec<JoinHandle<io::Result<()>>>,
 }
 
 impl Ceiling {
-    /// Starts three nodes on the current runtime, with files in this folder.
+    /// Starts 3 nodes on the current runtime, with their files in `dir`.
     pub async fn start(dir: &Path) -> io::Result<Self> {
         let ((one, first), (other, second)) = (follower(dir, 1).await?, follower(dir, 2).await?);
-        let mut ceiling = Self::leading(dir, [one, other]).await?;
+        let mut ceiling = Self::start_leader(dir, [one, other]).await?;
         ceiling.tasks.extend([first, second]);
         Ok(ceiling)
     }
 
-    /// Starts the leader of the [`follower`]s at these addresses.
-    pub async fn leading(dir: &Path, addresses: [SocketAddr; 2]) -> io::Result<Self> {
-        let (proposals, intake) = mpsc::unbounded_channel();
-        let (news, hears) = mpsc::unbounded_channel();
+    /// Starts only the leader, and connects it to the [`follower`]s at `addresses`.
+    pub async fn start_leader(dir: &Path, addresses: [SocketAddr; 2]) -> io::Result<Self> {
+        let (proposals, incoming) = mpsc::unbounded_channel();
+        let (ack_sender, ack_receiver) = mpsc::unbounded_channel();
         let mut tasks = Vec::new();
         let mut followers = Vec::new();
         for (follower, address) in (1..).zip(addresses) {
@@ -73,40 +73,41 @@ impl Ceiling {
                 }
                 Ok(())
             }));
-            tasks.push(tokio::spawn(hear(reader, follower, news.clone())));
-            followers.push(Follower { frames, waiting: Vec::new(), last: 0, under_way: VecDeque::new() });
+            tasks.push(tokio::spawn(receive_acks(reader, follower, ack_sender.clone())));
+            followers.push(Follower { frames, waiting: Vec::new(), last: 0, in_flight: VecDeque::new() });
         }
-        let file = zeros(&dir.join("0"))?;
+        let file = preallocate(&dir.join("0"))?;
         let disk = disk(file, move |last| {
             // The leader may have stopped meanwhile.
-            let _ = news.send(News::Durable(0, last));
+            let _ = ack_sender.send(Ack::Durable(0, last));
         });
-        tasks.push(tokio::spawn(lead(intake, hears, disk, followers)));
+        tasks.push(tokio::spawn(lead(incoming, ack_receiver, disk, followers)));
         Ok(Self { proposals, tasks })
     }
 
-    /// Writes a payload; done when two of three have it on disk.
+    /// Writes a payload. The returned receiver completes when 2 of the 3 nodes have synced the payload.
     pub fn write(&self, payload: Vec<u8>) -> oneshot::Receiver<()> {
-        let (done, answer) = oneshot::channel();
-        // A leader that is gone drops the proposal, and the answer says so.
+        let (done, completion) = oneshot::channel();
+        // If the leader has stopped, the proposal is dropped and the receiver returns an error.
         let _ = self.proposals.send(Proposal { payload, done });
-        answer
+        completion
     }
 
-    /// Ends the three nodes.
+    /// Aborts the tasks of the nodes.
     pub fn stop(self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
-fn zeros(path: &Path) -> io::Result<File> {
+/// Creates a file, fills it with zeros, and syncs it.
+fn preallocate(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().create_new(true).write(true).open(path)?;
     file.write_all_at(&vec![0; FILE_BYTES], 0)?;
     file.sync_all()?;
     Ok(file)
 }
 
-/// A thread that writes and syncs what queues, together, and then says up to where.
+/// Spawns a thread that writes and syncs all queued blocks together, and then calls `durable` with the last index.
 fn disk(file: File, durable: impl Fn(u64) + Send + 'static) -> threads::Sender<Block> {
     let (sender, queue) = threads::channel::<Block>();
     thread::spawn(move || -> io::Result<()> {
@@ -131,13 +132,13 @@ fn disk(file: File, durable: impl Fn(u64) + Send + 'static) -> threads::Sender<B
     sender
 }
 
-/// Starts follower 1 or 2, with its file in this folder. Its task ends when the leader leaves.
+/// Starts follower 1 or 2, with its file in `dir`. Returns its address, and its task, which ends when the leader disconnects.
 pub async fn follower(dir: &Path, id: usize) -> io::Result<(SocketAddr, JoinHandle<io::Result<()>>)> {
-    let (listener, file) = (TcpListener::bind("127.0.0.1:0").await?, zeros(&dir.join(id.to_string()))?);
+    let (listener, file) = (TcpListener::bind("127.0.0.1:0").await?, preallocate(&dir.join(id.to_string()))?);
     Ok((listener.local_addr()?, tokio::spawn(follow(listener, file))))
 }
 
-/// Takes in frames, and acknowledges what its disk has.
+/// Runs a follower: receives frames, and acknowledges the synced entries.
 async fn follow(listener: TcpListener, file: File) -> io::Result<()> {
     let (socket, _) = listener.accept().await?;
     socket.set_nodelay(true)?;
@@ -166,41 +167,49 @@ async fn follow(listener: TcpListener, file: File) -> io::Result<()> {
     Ok(())
 }
 
-/// Passes on a follower's acknowledgements.
-async fn hear(reader: OwnedReadHalf, follower: usize, news: mpsc::UnboundedSender<News>) -> io::Result<()> {
+/// Forwards a follower's acknowledgements from its socket to the leader's task.
+async fn receive_acks(
+    reader: OwnedReadHalf,
+    follower: usize,
+    ack_sender: mpsc::UnboundedSender<Ack>,
+) -> io::Result<()> {
     let mut reader = BufReader::new(reader);
     while let Ok(last) = reader.read_u64_le().await {
-        let _ = news.send(News::Durable(follower, last));
+        let _ = ack_sender.send(Ack::Durable(follower, last));
     }
     Ok(())
 }
 
+/// The leader's replication state for one follower.
 struct Follower {
     frames: mpsc::UnboundedSender<Vec<u8>>,
+    /// Payloads that have not been sent yet.
     waiting: Vec<u8>,
-    /// The last entry in `waiting`.
+    /// Index of the last entry in `waiting`.
     last: u64,
-    /// The last entries of the frames under way.
-    under_way: VecDeque<u64>,
+    /// Index of the last entry of each frame in flight.
+    in_flight: VecDeque<u64>,
 }
 
 impl Follower {
+    /// Sends the waiting payloads as one frame, unless [`FRAMES_MAX`] frames are in flight.
     fn send(&mut self) {
-        if self.waiting.is_empty() || self.under_way.len() >= FRAMES_MAX {
+        if self.waiting.is_empty() || self.in_flight.len() >= FRAMES_MAX {
             return;
         }
         let mut frame = Vec::with_capacity(self.waiting.len() + 12);
         frame.extend_from_slice(&self.last.to_le_bytes());
         frame.extend_from_slice(&u32::try_from(self.waiting.len()).unwrap_or(u32::MAX).to_le_bytes());
         frame.append(&mut self.waiting);
-        self.under_way.push_back(self.last);
+        self.in_flight.push_back(self.last);
         let _ = self.frames.send(frame);
     }
 }
 
+/// Runs the leader: replicates and writes proposals, and completes each proposal when 2 nodes have synced it.
 async fn lead(
-    mut intake: mpsc::UnboundedReceiver<Proposal>,
-    mut hears: mpsc::UnboundedReceiver<News>,
+    mut incoming: mpsc::UnboundedReceiver<Proposal>,
+    mut ack_receiver: mpsc::UnboundedReceiver<Ack>,
     disk: threads::Sender<Block>,
     mut followers: Vec<Follower>,
 ) -> io::Result<()> {
@@ -210,8 +219,8 @@ async fn lead(
     let mut proposals = Vec::new();
     loop {
         tokio::select! {
-            Some(News::Durable(who, upto)) = hears.recv() => {
-                durable[who] = upto;
+            Some(Ack::Durable(node, upto)) = ack_receiver.recv() => {
+                durable[node] = upto;
                 let mut sorted = durable;
                 sorted.sort_unstable();
                 while waiting.front().is_some_and(|(entry, _)| *entry <= sorted[1]) {
@@ -220,14 +229,14 @@ async fn lead(
                         let _ = done.send(());
                     }
                 }
-                if let Some(follower) = who.checked_sub(1).map(|at| &mut followers[at]) {
-                    while follower.under_way.front().is_some_and(|frame| *frame <= upto) {
-                        follower.under_way.pop_front();
+                if let Some(follower) = node.checked_sub(1).map(|at| &mut followers[at]) {
+                    while follower.in_flight.front().is_some_and(|frame| *frame <= upto) {
+                        follower.in_flight.pop_front();
                     }
                     follower.send();
                 }
             }
-            count = intake.recv_many(&mut proposals, INTAKE_MAX) => {
+            count = incoming.recv_many(&mut proposals, BATCH_MAX) => {
                 if count == 0 {
                     return Ok(());
                 }

@@ -1,4 +1,4 @@
-//! The clusters that are measured, and their commands.
+//! [`Cluster`]: an in-process cluster, and the workloads that the benchmarks run on it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,33 +13,33 @@ use tokio::time::{sleep, timeout};
 use super::Failure;
 use super::load::{Outcome, closed_loop, open_loop};
 use super::sink::Sink;
-use super::slow_disk::{SlowDisk, Slowness};
+use super::slow_disk::{DiskFaults, SlowDisk};
 
-/// The engine, where nothing else is said: Raft, also if the feature of another one is on for a comparison.
+/// The engine that benchmarks use by default: Raft, even if another engine's feature is enabled for a comparison.
 #[cfg(feature = "raft")]
 pub type MeasuredEngine = quorate::Raft;
-/// The engine, where nothing else is said.
+/// The engine that benchmarks use by default in a build without Raft.
 #[cfg(not(feature = "raft"))]
 pub type MeasuredEngine = quorate::engine::DefaultEngine;
 
-/// The bytes of a command, where nothing else is said.
+/// Default size of a command, in bytes.
 pub const PAYLOAD_BYTES: usize = 256;
 
-/// Running nodes, and which of them leads.
+/// A running cluster in this process, with a known leader.
 pub struct Cluster {
     nodes: Vec<Node<Sink>>,
     leader: usize,
-    disks: Vec<Slowness>,
+    disks: Vec<DiskFaults>,
     _dir: TempDir,
 }
 
 impl Cluster {
-    /// So many nodes in this process, in memory.
+    /// Starts `count` nodes with in-memory logs and an in-process network.
     pub async fn in_memory(count: u64) -> Result<Self, Failure> {
         Self::in_memory_with::<MeasuredEngine>(count, NodeConfig::default()).await
     }
 
-    /// The same, on this engine, with these options.
+    /// Starts a cluster like [`in_memory`](Self::in_memory), with the engine `E` and `config`.
     pub async fn in_memory_with<E: Engine>(count: u64, config: NodeConfig) -> Result<Self, Failure> {
         let network = LocalNetwork::new();
         let started: Result<Vec<_>, _> = (1..=count)
@@ -52,15 +52,15 @@ impl Cluster {
                     .start()
             })
             .collect();
-        Self::led(started?, Vec::new(), tempfile::tempdir()?).await
+        Self::wait_until_ready(started?, Vec::new(), tempfile::tempdir()?).await
     }
 
-    /// So many nodes over TCP on the loopback with files, each batch synced; all on one disk.
+    /// Starts `count` nodes with loopback TCP and file logs on one disk. Each batch is synced.
     pub async fn durable(count: u64) -> Result<Self, Failure> {
         Self::durable_with::<MeasuredEngine>(count, NodeConfig::default()).await
     }
 
-    /// The same, on this engine, with these options.
+    /// Starts a cluster like [`durable`](Self::durable), with the engine `E` and `config`.
     pub async fn durable_with<E: Engine>(count: u64, config: NodeConfig) -> Result<Self, Failure> {
         let dir = tempfile::tempdir()?;
         let mut listeners = Vec::new();
@@ -70,7 +70,7 @@ impl Cluster {
         let peers: Vec<_> = (1..).zip(&listeners).map(|(id, it)| (id, it.local_addr().to_string())).collect();
         let (mut nodes, mut disks) = (Vec::new(), Vec::new());
         for (id, listener) in (1_u64..).zip(listeners) {
-            let disk = Slowness::default();
+            let disk = DiskFaults::default();
             let log = FileLog::open(dir.path().join(id.to_string()))?;
             let node = Node::builder("bench", id, 1..=count, Sink::default())
                 .storage(SlowDisk::new(log, disk.clone()))
@@ -81,34 +81,42 @@ impl Cluster {
             disks.push(disk);
         }
         for id in 1..=count {
-            spare_filled(&dir.path().join(id.to_string())).await?;
+            wait_for_preallocation(&dir.path().join(id.to_string())).await?;
         }
-        Self::led(nodes, disks, dir).await
+        Self::wait_until_ready(nodes, disks, dir).await
     }
 
-    async fn led(nodes: Vec<Node<Sink>>, disks: Vec<Slowness>, dir: TempDir) -> Result<Self, Failure> {
+    /// Waits for a leader and a first committed write, and returns the cluster.
+    async fn wait_until_ready(
+        nodes: Vec<Node<Sink>>,
+        disks: Vec<DiskFaults>,
+        dir: TempDir,
+    ) -> Result<Self, Failure> {
         let leader = nodes[0].wait_for_leader().await?;
-        let leader = nodes.iter().position(|node| node.id() == leader).ok_or("the leader is one of them")?;
+        let leader = nodes
+            .iter()
+            .position(|node| node.id() == leader)
+            .ok_or("the leader is not a node of the cluster")?;
         nodes[leader].propose(command(PAYLOAD_BYTES)?).await?;
         Ok(Self { nodes, leader, disks, _dir: dir })
     }
 
-    /// The node that leads.
+    /// Returns the node that was the leader when the cluster started.
     pub fn leader(&self) -> &Node<Sink> {
         &self.nodes[self.leader]
     }
 
-    /// How slow the leader's disk is.
-    pub fn leaders_disk(&self) -> &Slowness {
+    /// Returns the fault injection handle of the leader's disk.
+    pub fn leader_disk(&self) -> &DiskFaults {
         &self.disks[self.leader]
     }
 
-    /// How slow the disk of one follower is.
-    pub fn a_followers_disk(&self) -> &Slowness {
+    /// Returns the fault injection handle of a follower's disk.
+    pub fn follower_disk(&self) -> &DiskFaults {
         &self.disks[(self.leader + 1) % self.disks.len()]
     }
 
-    /// Closed-loop writes at the leader; each client hands over `batch` commands at once.
+    /// Measures closed-loop writes at the leader. Each client proposes `batch` commands of `bytes` bytes per call.
     pub async fn writes(
         &self,
         clients: usize,
@@ -130,13 +138,13 @@ impl Cluster {
             })
             .await?
         };
-        #[allow(clippy::cast_precision_loss)] // a rate, for people
+        #[allow(clippy::cast_precision_loss)] // an approximate value suffices
         let commands = batch as f64;
         outcome.per_second *= commands;
         Ok(outcome)
     }
 
-    /// Writes at the leader that come at this rate.
+    /// Measures open-loop writes at the leader, at `rate` writes per second.
     pub async fn writes_at(&self, rate: f64, time: Duration) -> Result<Outcome, Failure> {
         let (leader, command) = (self.leader().clone(), command(PAYLOAD_BYTES)?);
         let outcome = open_loop(rate, time, move || {
@@ -146,7 +154,7 @@ impl Cluster {
         Ok(outcome.await?)
     }
 
-    /// Closed-loop linearizable reads at the leader.
+    /// Measures closed-loop linearizable reads at the leader.
     pub async fn reads(&self, clients: usize, time: Duration) -> Result<Outcome, Failure> {
         let leader = self.leader().clone();
         let outcome = closed_loop(clients, time, 1, move |_| {
@@ -156,7 +164,7 @@ impl Cluster {
         Ok(outcome.await?)
     }
 
-    /// Stops all nodes in good order.
+    /// Shuts down all nodes gracefully.
     pub async fn stop(self) {
         for node in &self.nodes {
             node.shutdown().await;
@@ -164,11 +172,11 @@ impl Cluster {
     }
 }
 
-/// Waits until the new log in this folder has filled its next segment with zeros. It does that once, and measurements would share the disk with it.
-async fn spare_filled(folder: &Path) -> Result<(), Failure> {
+/// Waits until the new log in `directory` has preallocated its next segment. That one-time write of zeros would distort measurements.
+async fn wait_for_preallocation(directory: &Path) -> Result<(), Failure> {
     let is_spare = |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
     let filled = async {
-        while !std::fs::read_dir(folder)?.flatten().any(is_spare) {
+        while !std::fs::read_dir(directory)?.flatten().any(is_spare) {
             sleep(Duration::from_millis(20)).await;
         }
         Ok(())
@@ -176,7 +184,7 @@ async fn spare_filled(folder: &Path) -> Result<(), Failure> {
     timeout(Duration::from_secs(300), filled).await?
 }
 
-/// A command of so many bytes.
+/// Returns a command of `bytes` bytes.
 pub fn command(bytes: usize) -> Result<Raw, Failure> {
     Ok(Raw::decode(vec![7; bytes].into())?)
 }

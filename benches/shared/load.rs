@@ -1,5 +1,5 @@
-//! Clients: closed loop (each asks again as soon as it is answered) and open loop (requests come at a fixed rate, whether
-//! or not earlier ones are answered).
+//! Load generators. In a closed loop, each client sends its next request when it gets a response. In an open loop, requests arrive at a
+//! fixed rate, regardless of responses.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,52 +12,51 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// How long things took.
+/// A histogram of latencies.
 pub struct Latency(Histogram<u64>);
 
 impl Default for Latency {
     fn default() -> Self {
         Self(
-            Histogram::new_with_bounds(1, 60_000_000_000, 3)
-                .expect("the bounds and three digits are allowed"),
+            Histogram::new_with_bounds(1, 60_000_000_000, 3).expect("the bounds and the precision are valid"),
         )
     }
 }
 
 impl Latency {
-    /// Counts one more.
+    /// Records one latency.
     pub fn record(&mut self, time: Duration) {
         self.0.saturating_record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// Takes in another's.
+    /// Merges `other` into this histogram.
     pub fn add(&mut self, other: &Self) {
-        self.0.add(&other.0).expect("all have the same bounds");
+        self.0.add(&other.0).expect("all histograms have the same bounds");
     }
 
-    /// The time that this share of all did not exceed.
-    #[allow(clippy::cast_precision_loss)] // milliseconds of a benchmark
+    /// Returns the latency at `quantile` (0 to 1), in milliseconds.
+    #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     pub fn ms_at(&self, quantile: f64) -> f64 {
         self.0.value_at_quantile(quantile) as f64 / 1e6
     }
 }
 
-/// What came of a run.
+/// The result of one run of a load generator.
 pub struct Outcome {
-    /// Requests answered per second.
+    /// Completed requests per second.
     pub per_second: f64,
-    /// How long each took.
+    /// The latencies of the timed requests.
     pub latency: Latency,
 }
 
-/// The phase of a run: clients warm up, then what they are answered counts, then they end.
-const WARMS_UP: u8 = 0;
-const COUNTS: u8 = 1;
-const IS_OVER: u8 = 2;
+/// The first phase of a closed-loop run. Responses are counted only in the next phase, `MEASURING`. Clients exit in `FINISHED`.
+const WARMING_UP: u8 = 0;
+const MEASURING: u8 = 1;
+const FINISHED: u8 = 2;
 
-/// Runs `clients` of them for `time`, after a fifth of it to warm up. An error of any request ends the run.
+/// Runs `clients` closed-loop clients for `time`, after a warm-up of a fifth of `time`. Fails if any request fails.
 ///
-/// Of each client one request in `timed` is timed: to read the clock takes a tenth of the time of a write in memory.
+/// Each client times 1 request in `timed`, because reading the clock costs a tenth of an in-memory write.
 pub async fn closed_loop<F, R, E>(
     clients: usize,
     time: Duration,
@@ -69,44 +68,45 @@ where
     R: Future<Output = Result<(), E>> + Send + 'static,
     E: Send + 'static,
 {
-    let (phase, request) = (Arc::new(AtomicU8::new(WARMS_UP)), Arc::new(request));
+    let (phase, request) = (Arc::new(AtomicU8::new(WARMING_UP)), Arc::new(request));
     let client = |id| {
         let (phase, request) = (phase.clone(), request.clone());
-        let mut turns = (0..timed).cycle().skip(id % timed);
+        let mut sampling = (0..timed).cycle().skip(id % timed);
         tokio::spawn(async move {
-            let (mut answered, mut took) = (0_u32, Vec::new());
+            let (mut completed, mut latencies) = (0_u32, Vec::new());
             loop {
-                let start = (turns.next() == Some(0)).then(Instant::now);
+                let start = (sampling.next() == Some(0)).then(Instant::now);
                 request(id).await?;
                 match phase.load(Relaxed) {
-                    WARMS_UP => {}
-                    COUNTS => {
-                        answered += 1;
-                        took.extend(start.map(|start| start.elapsed()));
+                    WARMING_UP => {}
+                    MEASURING => {
+                        completed += 1;
+                        latencies.extend(start.map(|start| start.elapsed()));
                     }
-                    _ => return Ok((answered, took)),
+                    _ => return Ok((completed, latencies)),
                 }
             }
         })
     };
     let running: Vec<_> = (0..clients).map(client).collect();
     sleep(time / 5).await;
-    phase.store(COUNTS, Relaxed);
+    phase.store(MEASURING, Relaxed);
     let begin = Instant::now();
     sleep(time).await;
-    phase.store(IS_OVER, Relaxed);
+    phase.store(FINISHED, Relaxed);
     let counted = begin.elapsed();
     let (mut all, mut latency) = (0.0, Latency::default());
     for client in running {
-        let (answered, took) = client.await.expect("a client does not panic")?;
-        all += f64::from(answered);
-        took.into_iter().for_each(|time| latency.record(time));
+        let (completed, latencies) = client.await.expect("a client does not panic")?;
+        all += f64::from(completed);
+        latencies.into_iter().for_each(|time| latency.record(time));
     }
     Ok(Outcome { per_second: all / counted.as_secs_f64(), latency })
 }
 
-/// Lets `rate` requests a second come for `time`. What a request waits counts from when it should have come, so a hold-up
-/// is seen by all that come meanwhile. A thread keeps the time: the runtime's own timers tick once a millisecond.
+/// Sends `rate` requests per second for `time`. Latency counts from a request's scheduled time, which avoids coordinated omission.
+///
+/// A thread schedules the requests, because tokio's timer has a resolution of 1 ms.
 pub async fn open_loop<F, R, E>(rate: f64, time: Duration, request: F) -> Result<Outcome, E>
 where
     F: Fn() -> R,
@@ -127,8 +127,8 @@ where
     });
     let mut running = JoinSet::new();
     while let Some(due) = arrived.recv().await {
-        let asked = request();
-        running.spawn(async move { asked.await.map(|()| due.elapsed()) });
+        let response = request();
+        running.spawn(async move { response.await.map(|()| due.elapsed()) });
         while let Some(ended) = running.try_join_next() {
             latency.record(ended.expect("a client does not panic")?);
         }
@@ -137,7 +137,7 @@ where
         latency.record(ended.expect("a client does not panic")?);
     }
     clock.join().expect("the clock does not panic");
-    #[allow(clippy::cast_precision_loss)] // a rate, for people
+    #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     let per_second = latency.0.len() as f64 / time.as_secs_f64();
     Ok(Outcome { per_second, latency })
 }

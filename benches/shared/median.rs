@@ -1,6 +1,6 @@
-//! The middle of several measurements.
+//! The median of measurements.
 
-/// The middle of these; of an even number, the lower of the two.
+/// Returns the median of `values`: the lower middle value for an even count, and NaN for an empty slice.
 pub fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

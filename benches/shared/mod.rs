@@ -1,5 +1,4 @@
-//! What several benchmarks measure with: clusters, clients, processes that take orders. The harness of `benches/peers` takes
-//! some of these files one by one.
+//! Helpers that several benchmarks share: clusters, load generators and child processes. `benches/peers` includes some of these files by path.
 
 pub mod ceiling;
 #[cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
@@ -11,5 +10,5 @@ pub mod sink;
 #[cfg(feature = "file")]
 pub mod slow_disk;
 
-/// Whatever ends a run.
+/// An error that ends a benchmark.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

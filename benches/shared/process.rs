@@ -1,5 +1,5 @@
-//! [`Process`]: the benchmark once more, as a process of its own that takes orders on its standard input, one a line, and
-//! answers each with a line.
+//! [`Process`]: a child process that runs the benchmark's own executable. The child reads one request per line from its standard input, and
+//! writes one response line for each.
 
 use std::env;
 use std::fmt::Display;
@@ -12,46 +12,50 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::Failure;
 
-/// What the command line of such a process begins with.
-const PROCESS: &str = "--process";
-/// What its answers begin with: a process that ends says nothing.
-const ANSWER: &str = "ok ";
+/// The first argument of a child process.
+const CHILD_FLAG: &str = "--process";
+/// The prefix of each response. It distinguishes an empty response from the end of the child's output.
+const RESPONSE_PREFIX: &str = "ok ";
 
-/// Such a process, as the one that measures sees it. It ends with this.
+/// The parent's handle of a child process. Dropping the handle kills the child.
 pub struct Process {
     child: Child,
-    orders: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    requests: ChildStdin,
+    responses: BufReader<ChildStdout>,
 }
 
 impl Process {
-    /// Starts one with these arguments.
+    /// Starts a child process with `arguments`.
     pub fn start(arguments: impl IntoIterator<Item = String>) -> Result<Self, Failure> {
         let mut command = Command::new(env::current_exe()?);
-        command.arg(PROCESS).args(arguments);
+        command.arg(CHILD_FLAG).args(arguments);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let orders = child.stdin.take().ok_or("its input is piped")?;
-        let answers = BufReader::new(child.stdout.take().ok_or("its output is piped")?);
-        Ok(Self { child, orders, answers })
+        let requests = child.stdin.take().ok_or("the child's standard input is not a pipe")?;
+        let responses =
+            BufReader::new(child.stdout.take().ok_or("the child's standard output is not a pipe")?);
+        Ok(Self { child, requests, responses })
     }
 
-    /// The number that the system knows the process by.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Asks for something, and waits for the answer.
-    pub fn ask(&mut self, order: impl Display) -> Result<String, Failure> {
-        writeln!(self.orders, "{order}")?;
-        self.answer()
+    /// Sends a request, and waits for its response.
+    pub fn ask(&mut self, request: impl Display) -> Result<String, Failure> {
+        writeln!(self.requests, "{request}")?;
+        self.read_response()
     }
 
-    /// Waits for an answer.
-    pub fn answer(&mut self) -> Result<String, Failure> {
-        let mut answer = String::new();
-        self.answers.read_line(&mut answer)?;
-        let answer = answer.trim_end().strip_prefix(ANSWER).ok_or("a process ended without an answer")?;
-        Ok(answer.to_owned())
+    /// Waits for the next response.
+    pub fn read_response(&mut self) -> Result<String, Failure> {
+        let mut response = String::new();
+        self.responses.read_line(&mut response)?;
+        let response = response
+            .trim_end()
+            .strip_prefix(RESPONSE_PREFIX)
+            .ok_or("a child process exited without a response")?;
+        Ok(response.to_owned())
     }
 }
 
@@ -61,43 +65,44 @@ impl Drop for Process {
     }
 }
 
-/// What this process was started with by [`Process::start`], if it was.
+/// Returns the arguments that were passed to [`Process::start`], or `None` if this process is not a child.
 pub fn arguments() -> Option<Vec<String>> {
-    let mut arguments = env::args().skip_while(|argument| argument != PROCESS);
+    let mut arguments = env::args().skip_while(|argument| argument != CHILD_FLAG);
     arguments.next().map(|_| arguments.collect())
 }
 
-/// The orders to this process, as they come.
-pub fn orders() -> UnboundedReceiver<String> {
-    let (order, orders) = unbounded_channel();
-    thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| order.send(line)));
-    orders
+/// Returns a channel with the requests that this child process reads from its standard input.
+pub fn requests() -> UnboundedReceiver<String> {
+    let (sender, requests) = unbounded_channel();
+    thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+    requests
 }
 
-/// Answers an order.
-pub fn answer(answer: impl Display) {
-    println!("{ANSWER}{answer}");
+/// Sends a response to the parent process.
+pub fn respond(response: impl Display) {
+    println!("{RESPONSE_PREFIX}{response}");
 }
 
-/// Members and where they are, each told as `ID=ADDRESS`.
-pub fn peers<'a>(told: &[&'a str]) -> Result<Vec<(u64, &'a str)>, Failure> {
-    let peer = |told: &&'a str| {
-        let (id, address) = told.split_once('=').ok_or("a peer is ID=ADDRESS")?;
+/// Parses arguments of the form `ID=ADDRESS`.
+pub fn peers<'a>(arguments: &[&'a str]) -> Result<Vec<(u64, &'a str)>, Failure> {
+    let peer = |argument: &&'a str| {
+        let (id, address) = argument.split_once('=').ok_or("a peer must have the form ID=ADDRESS")?;
         Ok((id.parse()?, address))
     };
-    told.iter().map(peer).collect()
+    arguments.iter().map(peer).collect()
 }
 
-/// The number behind `name` on the command line.
+/// Returns the number after the option `name` on the command line, or `default` if the option is absent.
 pub fn number(name: &str, default: u64) -> Result<u64, Failure> {
     env::args().skip_while(|argument| argument != name).nth(1).map_or(Ok(default), |value| Ok(value.parse()?))
 }
 
-/// What the system says of a process's memory, in bytes.
-pub fn memory(process: u32, what: &str) -> Result<u64, Failure> {
+/// Returns a memory field of `/proc/PID/status`, such as `VmRSS:`, in bytes.
+pub fn memory(process: u32, field: &str) -> Result<u64, Failure> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(what));
-    let kibibytes =
-        line.and_then(|line| line.trim().strip_suffix(" kB")).ok_or("the system tells no memory")?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let kibibytes = line
+        .and_then(|line| line.trim().strip_suffix(" kB"))
+        .ok_or("the process status in /proc lacks the memory field")?;
     Ok(kibibytes.trim().parse::<u64>()? << 10)
 }

@@ -1,10 +1,10 @@
-//! [`Sink`]: a state machine that costs next to nothing.
+//! [`Sink`]: a state machine with negligible cost.
 
 use quorate::machine::Raw;
 use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-/// Counts commands, and keeps none.
+/// A state machine that counts commands and discards them.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Sink(pub u64);
 

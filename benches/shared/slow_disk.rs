@@ -10,9 +10,9 @@ use quorate::engine::{Batch, WriteSeq};
 use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError};
 use tokio::time::{Sleep, sleep_until};
 
-/// How slow a disk is. Clones speak of the same disk.
+/// A handle that injects delays and stalls into a [`SlowDisk`]. Clones control the same disk.
 #[derive(Clone, Default)]
-pub struct Slowness(Arc<Mutex<Settings>>);
+pub struct DiskFaults(Arc<Mutex<Settings>>);
 
 #[derive(Clone, Copy, Default)]
 struct Settings {
@@ -20,41 +20,41 @@ struct Settings {
     stalled_until: Option<Instant>,
 }
 
-impl Slowness {
+impl DiskFaults {
     fn settings(&self) -> MutexGuard<'_, Settings> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Every sync takes this much longer from now on.
+    /// Adds `delay` to every sync from now on.
     pub fn delay(&self, delay: Duration) {
         self.settings().delay = delay;
     }
 
-    /// No sync comes to its end within this time.
+    /// Blocks the completion of all syncs for `time`.
     pub fn stall(&self, time: Duration) {
         self.settings().stalled_until = Some(Instant::now() + time);
     }
 
-    /// When a sync that has just ended is to be reported, if not now.
-    fn late(&self) -> Option<Instant> {
+    /// Returns when to report a sync that has just completed, or `None` to report it at once.
+    fn report_time(&self) -> Option<Instant> {
         let (now, settings) = (Instant::now(), *self.settings());
         let due = (now + settings.delay).max(settings.stalled_until.unwrap_or(now));
         (due > now).then_some(due)
     }
 }
 
-/// Reports syncs later than they happen, one after the other; those that end meanwhile are reported together
-/// with the next. To a node that is a slower disk.
+/// A [`FileLog`] that simulates a slow disk by reporting syncs late, in order. Syncs that complete during a delay are reported together
+/// with the next sync.
 pub struct SlowDisk {
     inner: FileLog,
-    slowness: Slowness,
-    late: Option<(WriteSeq, Pin<Box<Sleep>>)>,
+    faults: DiskFaults,
+    delayed: Option<(WriteSeq, Pin<Box<Sleep>>)>,
 }
 
 impl SlowDisk {
-    /// That log, as slow as `slowness` says.
-    pub fn new(inner: FileLog, slowness: Slowness) -> Self {
-        Self { inner, slowness, late: None }
+    /// Wraps `inner`, with the delays that `faults` sets.
+    pub fn new(inner: FileLog, faults: DiskFaults) -> Self {
+        Self { inner, faults, delayed: None }
     }
 }
 
@@ -71,16 +71,16 @@ impl LogStorage for SlowDisk {
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         loop {
-            if let Some((seq, sleep)) = &mut self.late {
+            if let Some((seq, sleep)) = &mut self.delayed {
                 let seq = *seq;
                 std::task::ready!(sleep.as_mut().poll(cx));
-                self.late = None;
+                self.delayed = None;
                 return Poll::Ready(Ok(seq));
             }
             let seq = std::task::ready!(self.inner.poll_durable(cx))?;
-            match self.slowness.late() {
+            match self.faults.report_time() {
                 None => return Poll::Ready(Ok(seq)),
-                Some(due) => self.late = Some((seq, Box::pin(sleep_until(due.into())))),
+                Some(due) => self.delayed = Some((seq, Box::pin(sleep_until(due.into())))),
             }
         }
     }

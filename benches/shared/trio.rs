@@ -1,5 +1,6 @@
-//! [`Trio`]: three engines in one thread, driven as `node` drives them: every write is durable at once, what waits for it
-//! leaves then, and news goes with the next entries. Shared with the harness that runs others beside us.
+//! [`Trio`]: 3 engines in one thread, driven as `node` drives them. `benches/peers` includes this file by path.
+//!
+//! Every write is durable at once, and the messages that wait for it are then sent. The commit index is piggybacked on the next entries.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -14,43 +15,44 @@ use consensus_api::{
 
 type Failure = Box<dyn Error + Send + Sync>;
 
+/// One engine with its in-memory log.
 struct Member<E: Engine> {
     engine: E,
     effects: Effects<E::Message>,
     log: Vec<Entry>,
-    /// The index of the log's first entry.
+    /// Index of the log's first entry.
     first: Index,
-    /// Its messages. Those that wait for a write are held back until that is durable.
+    /// Outgoing messages. A message that depends on a write is held until the write is durable.
     outbox: Vec<Outgoing<E::Message>>,
-    /// Entries that were sent, which are reported to the engine before any other event.
+    /// Ranges of entries that were sent. They are reported to the engine before any other event.
     sent: Vec<Sent>,
-    /// Writes up to here were reported to the engine as durable.
+    /// The newest write that was reported to the engine as durable.
     durable: WriteSeq,
     applied: Index,
     commands: u64,
 }
 
-/// What is on its way, oldest first.
-struct Mail<M> {
-    /// A message with its sender.
-    letters: VecDeque<(NodeId, Vec<Outgoing<M>>)>,
-    /// The entries that go with it, in the same order.
+/// The messages in flight, oldest first.
+struct Network<M> {
+    /// Batches of messages, each with its sender.
+    messages: VecDeque<(NodeId, Vec<Outgoing<M>>)>,
+    /// The entries of the messages that have any, in the order of `messages`.
     blocks: VecDeque<Block>,
-    /// Memory to use again.
-    spare_letters: Vec<Vec<Outgoing<M>>>,
+    /// Empty buffers for reuse, like `spare_blocks`.
+    spare_messages: Vec<Vec<Outgoing<M>>>,
     spare_blocks: Vec<Block>,
 }
 
-/// Entries on their way. Each peer has its own, as when it has read them off the wire.
+/// The entries of one message. Each receiver gets its own copy, as it would from the network.
 type Block = Vec<Entry>;
 
-/// Three engines. With `WHOLE`, commands that come together become one entry.
-pub struct Trio<E: Engine, const WHOLE: bool> {
+/// A cluster of 3 engines without a runtime. If `BATCHED` is true, the commands of a round share one entry.
+pub struct Trio<E: Engine, const BATCHED: bool> {
     members: Vec<Member<E>>,
-    mail: Mail<E::Message>,
+    network: Network<E::Message>,
     command: Bytes,
-    /// It alone, in the form that it has in an entry.
-    alone: Bytes,
+    /// The body of an entry that holds only `command`.
+    single_body: Bytes,
     body: BytesMut,
     leader: usize,
     now: Time,
@@ -58,8 +60,8 @@ pub struct Trio<E: Engine, const WHOLE: bool> {
     mode: PhantomData<E>,
 }
 
-impl<E: Engine, const WHOLE: bool> Trio<E, WHOLE> {
-    /// Three nodes, one of which leads, and which will be handed this command.
+impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
+    /// Starts 3 engines, and runs them until a leader is elected. Each round will propose `command`.
     pub fn start(command: &Bytes) -> Result<Self, Failure> {
         let now = Time(1_000_000_000);
         let initial_members = Membership::of_voters((1..=3).map(NodeId))?;
@@ -86,18 +88,18 @@ impl<E: Engine, const WHOLE: bool> Trio<E, WHOLE> {
             })
         };
         let members: Result<Vec<_>, Failure> = (1..=3).map(member).collect();
-        let mut alone = BytesMut::new();
-        Commands::push(&mut alone, command)?;
+        let mut single_body = BytesMut::new();
+        Commands::push(&mut single_body, command)?;
         let mut trio = Self {
             members: members?,
-            mail: Mail {
-                letters: VecDeque::new(),
+            network: Network {
+                messages: VecDeque::new(),
                 blocks: VecDeque::new(),
-                spare_letters: Vec::new(),
+                spare_messages: Vec::new(),
                 spare_blocks: Vec::new(),
             },
             command: command.clone(),
-            alone: alone.freeze(),
+            single_body: single_body.freeze(),
             body: BytesMut::new(),
             leader: 0,
             now,
@@ -111,7 +113,7 @@ impl<E: Engine, const WHOLE: bool> Trio<E, WHOLE> {
                     trio.step(member, Event::Tick);
                 }
             }
-            trio.settle();
+            trio.deliver_all();
             let leads = |member: &Member<E>| member.engine.standing().role == Role::Leader;
             if let Some(leader) = trio.members.iter().position(leads) {
                 trio.leader = leader;
@@ -121,77 +123,76 @@ impl<E: Engine, const WHOLE: bool> Trio<E, WHOLE> {
         Err("no leader was elected".into())
     }
 
-    /// Hands the leader the command so many times, and lets all three run until nothing is left to do but to tell how far the
-    /// log is committed.
+    /// Proposes the command `count` times at the leader, and delivers all messages. Followers learn the final commit index in the next round.
     pub fn round(&mut self, count: usize) -> Result<(), Failure> {
-        let (entries, each) = if WHOLE { (1, count) } else { (count, 1) };
+        let (entries, each) = if BATCHED { (1, count) } else { (count, 1) };
         for _ in 0..entries {
-            let body = if each == 1 { self.alone.clone() } else { self.joined(each)? };
+            let body = if each == 1 { self.single_body.clone() } else { self.batch_body(each)? };
             self.sequence += 1;
             let proposal =
                 ProposalId { node: NodeId(1), incarnation: Incarnation(1), sequence: self.sequence };
             let entry = Entry::new(EntryKind::Commands, each as u32, proposal, LogTime::ZERO, body);
             self.step(self.leader, Event::Propose(entry));
         }
-        self.settle();
+        self.deliver_all();
         Ok(())
     }
 
-    fn joined(&mut self, count: usize) -> Result<Bytes, Failure> {
-        self.body.reserve(count * self.alone.len());
+    /// Returns an entry body with `count` copies of the command.
+    fn batch_body(&mut self, count: usize) -> Result<Bytes, Failure> {
+        self.body.reserve(count * self.single_body.len());
         for _ in 0..count {
             Commands::push(&mut self.body, &self.command)?;
         }
         Ok(self.body.split().freeze())
     }
 
-    /// So many commands are committed, as the leader sees it.
+    /// Returns the number of commands that the leader has committed.
     pub fn committed(&self) -> u64 {
         self.members[self.leader].commands
     }
 
-    /// Lets go what is applied, as a service does that takes snapshots. Otherwise most of the time would go to memory that was
-    /// never used before.
+    /// Drops the applied entries, as a service with snapshots does. Without compaction, touching fresh memory would take most of the time.
     pub fn compact(&mut self) {
         for member in &mut self.members {
-            // A node that has applied nothing yet keeps all.
+            // A node that has applied nothing keeps its whole log.
             let kept = member.applied.max(member.first);
-            member.log.drain(..member.place(kept));
+            member.log.drain(..member.position(kept));
             member.first = kept;
         }
     }
 
-    /// Delivers until nothing is on its way.
-    fn settle(&mut self) {
-        while let Some((from, mut letters)) = self.mail.letters.pop_front() {
-            for Outgoing { to, message, entries, .. } in letters.drain(..) {
-                let mut block = entries.and_then(|_| self.mail.blocks.pop_front());
+    /// Delivers messages until none is in flight.
+    fn deliver_all(&mut self) {
+        while let Some((from, mut messages)) = self.network.messages.pop_front() {
+            for Outgoing { to, message, entries, .. } in messages.drain(..) {
+                let mut block = entries.and_then(|_| self.network.blocks.pop_front());
                 let entries = block.as_deref_mut().unwrap_or_default();
                 let member = &mut self.members[to.0 as usize - 1];
                 member.engine.step(self.now, Event::Message { from, message, entries }, &mut member.effects);
-                member.follow(self.now, to, &mut self.mail);
+                member.process_effects(self.now, to, &mut self.network);
                 if let Some(mut block) = block {
                     block.clear();
-                    self.mail.spare_blocks.push(block);
+                    self.network.spare_blocks.push(block);
                 }
             }
-            self.mail.spare_letters.push(letters);
+            self.network.spare_messages.push(messages);
         }
     }
 
     fn step(&mut self, at: usize, event: Event<'_, E::Message>) {
         let (id, member) = (NodeId(at as u64 + 1), &mut self.members[at]);
         member.engine.step(self.now, event, &mut member.effects);
-        member.follow(self.now, id, &mut self.mail);
+        member.process_effects(self.now, id, &mut self.network);
     }
 }
 
 impl<E: Engine> Member<E> {
-    /// Carries out what follows from an event, and tells the engine which entries went out and that its writes are durable.
-    fn follow(&mut self, now: Time, id: NodeId, mail: &mut Mail<E::Message>) {
+    /// Executes the effects of an event. Reports sent entries and durable writes to the engine, until the engine has no more effects.
+    fn process_effects(&mut self, now: Time, id: NodeId, network: &mut Network<E::Message>) {
         loop {
             if !self.effects.is_empty() {
-                self.carry_out(mail);
+                self.execute(network);
             }
             let written = self.effects.newest_write();
             if !self.sent.is_empty() {
@@ -201,21 +202,24 @@ impl<E: Engine> Member<E> {
                 self.durable = written;
                 self.engine.step(now, Event::Durable(written), &mut self.effects);
             } else {
-                return self.post(id, mail);
+                return self.flush_outbox(id, network);
             }
         }
     }
 
-    fn carry_out(&mut self, mail: &mut Mail<E::Message>) {
+    /// Writes the log, queues the outgoing messages, and counts the committed commands.
+    fn execute(&mut self, network: &mut Network<E::Message>) {
         if let Some((_, batch)) = self.effects.take_batch() {
             batch.into_ops().for_each(|op| self.write(op));
         }
-        for (to, range) in self.effects.sends.iter().filter_map(|said| Some((said.to, said.entries?))) {
-            let mut block = mail.spare_blocks.pop().unwrap_or_default();
+        for (to, range) in
+            self.effects.sends.iter().filter_map(|outgoing| Some((outgoing.to, outgoing.entries?)))
+        {
+            let mut block = network.spare_blocks.pop().unwrap_or_default();
             let bytes = self.read(range, &mut block);
             let last = Index(range.first.0 + block.len() as u64 - 1);
             self.sent.push(Sent { to, first: range.first, last, bytes });
-            mail.blocks.push_back(block);
+            network.blocks.push_back(block);
         }
         if self.outbox.is_empty() {
             std::mem::swap(&mut self.outbox, &mut self.effects.sends);
@@ -226,30 +230,31 @@ impl<E: Engine> Member<E> {
         self.effects.clear();
         while self.applied < committed {
             self.applied = self.applied.next();
-            let entry = &self.log[self.place(self.applied)];
+            let entry = &self.log[self.position(self.applied)];
             self.commands += u64::from(if entry.kind == EntryKind::Commands { entry.count } else { 0 });
         }
     }
 
-    /// The position of the entry with this index.
-    fn place(&self, index: Index) -> usize {
+    /// Returns the position in `log` of the entry at `index`.
+    fn position(&self, index: Index) -> usize {
         (index.0 - self.first.0) as usize
     }
 
     fn write(&mut self, op: Op) {
         match op {
             Op::Put(entry) => {
-                let place = self.place(entry.index);
-                if place == self.log.len() { self.log.push(entry) } else { self.log[place] = entry }
+                let position = self.position(entry.index);
+                if position == self.log.len() { self.log.push(entry) } else { self.log[position] = entry }
             }
-            Op::TruncateFrom(from) => self.log.truncate(self.place(from)),
+            Op::TruncateFrom(from) => self.log.truncate(self.position(from)),
             Op::HardState(_) | Op::Compact { .. } | Op::SnapshotMark(_) | Op::Watermark(_) => {}
         }
     }
 
+    /// Copies the entries of `range` to `entries`, up to the byte limit of the range. Returns their size in bytes.
     fn read(&self, range: EntryRange, entries: &mut Vec<Entry>) -> usize {
         let mut bytes = 0;
-        for entry in &self.log[self.place(range.first)..=self.place(range.last)] {
+        for entry in &self.log[self.position(range.first)..=self.position(range.last)] {
             if !entries.is_empty() && bytes + entry.record_len() > range.bytes_max {
                 break;
             }
@@ -259,13 +264,15 @@ impl<E: Engine> Member<E> {
         bytes
     }
 
-    /// Sends the messages; those that waited for a write only if they are still true.
-    fn post(&mut self, id: NodeId, mail: &mut Mail<E::Message>) {
+    /// Sends the outbox. Drops each message that waited for a write and fails `Engine::still_true`.
+    fn flush_outbox(&mut self, id: NodeId, network: &mut Network<E::Message>) {
         let engine = &self.engine;
-        self.outbox.retain(|said| matches!(said.after, After::Now) || engine.still_true(&said.message));
+        self.outbox
+            .retain(|outgoing| matches!(outgoing.after, After::Now) || engine.still_true(&outgoing.message));
         if !self.outbox.is_empty() {
-            let letters = std::mem::replace(&mut self.outbox, mail.spare_letters.pop().unwrap_or_default());
-            mail.letters.push_back((id, letters));
+            let messages =
+                std::mem::replace(&mut self.outbox, network.spare_messages.pop().unwrap_or_default());
+            network.messages.push_back((id, messages));
         }
     }
 }

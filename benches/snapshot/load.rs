@@ -1,4 +1,4 @@
-//! [`Load`]: writes at a fixed rate, whether or not earlier ones are answered.
+//! [`Load`]: open-loop writes at a fixed rate.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,116 +14,120 @@ use crate::state::State;
 use crate::store::Store;
 use benches::Failure;
 
-/// Writes are due at each of these.
+/// Interval at which writes are issued.
 const TICK: Duration = Duration::from_millis(1);
-/// What is written at once becomes one entry, so there are no more than these.
+/// Maximum rate of log entries. The writes of one [`TICK`] share an entry.
 pub(crate) const ENTRIES_PER_SECOND_MAX: u64 = 1000;
-/// The beginning does not count.
+/// Initial period in which latencies are not recorded.
 const WARM_UP: Duration = Duration::from_millis(200);
-/// What a write that failed counts as having taken.
-const FAILED: Duration = Duration::from_secs(60);
+/// The latency that is recorded for a failed write.
+const FAILED_LATENCY: Duration = Duration::from_secs(60);
 
-/// Clients that write until the benchmark ends them.
+/// A task that writes until [`end`](Self::end) is called.
 pub(crate) struct Load {
     writer: JoinHandle<()>,
-    told: Arc<Told>,
+    shared: Arc<Shared>,
 }
 
-/// What the clients share with the benchmark.
-struct Told {
-    ends: AtomicBool,
+/// The state that the writer task shares with its [`Load`].
+struct Shared {
+    should_stop: AtomicBool,
     written: AtomicU64,
     latency: Mutex<Latency>,
 }
 
 struct Latency {
+    /// Latencies of the whole run, in microseconds.
     whole: Histogram<u64>,
+    /// Latencies since the last call of [`Load::lap`], in microseconds.
     lap: Histogram<u64>,
-    /// The longest time between two ticks. The clients share the only thread of the runtime with the node's own task, so they notice
-    /// whenever that stalls.
-    standstill: Duration,
+    /// The longest time between 2 ticks. The writer shares the runtime's only thread with the node's task, so a stall of the node delays a tick.
+    longest_stall: Duration,
 }
 
-/// What the clients have seen, in milliseconds.
-pub(crate) struct Seen {
+/// The latencies of a whole run, in milliseconds.
+pub(crate) struct LoadSummary {
     pub(crate) p99: f64,
     pub(crate) slowest: f64,
-    pub(crate) standstill: f64,
+    pub(crate) longest_stall: f64,
 }
 
 impl Load {
-    /// Begins to overwrite values, on the current runtime. What a write took counts from when it was due.
+    /// Starts to overwrite random keys, on the current runtime. A write's latency counts from its scheduled time.
     pub(crate) fn begin(node: Node<Store>, per_second: u64, state: State) -> Result<Self, Failure> {
         let histogram = || Histogram::new_with_bounds(1, 120_000_000, 3);
         let latency =
-            Mutex::new(Latency { whole: histogram()?, lap: histogram()?, standstill: Duration::ZERO });
-        let told = Arc::new(Told { ends: AtomicBool::new(false), written: AtomicU64::new(0), latency });
-        Ok(Self { writer: tokio::spawn(write(node, per_second, state, Arc::clone(&told))), told })
+            Mutex::new(Latency { whole: histogram()?, lap: histogram()?, longest_stall: Duration::ZERO });
+        let shared =
+            Arc::new(Shared { should_stop: AtomicBool::new(false), written: AtomicU64::new(0), latency });
+        Ok(Self { writer: tokio::spawn(write(node, per_second, state, Arc::clone(&shared))), shared })
     }
 
-    /// How many writes were answered.
+    /// Returns the number of completed writes.
     pub(crate) fn written(&self) -> u64 {
-        self.told.written.load(Ordering::Relaxed)
+        self.shared.written.load(Ordering::Relaxed)
     }
 
-    /// The p99, in milliseconds, of the writes that were answered since the last call.
+    /// Returns the p99 latency, in milliseconds, of the writes that completed since the previous call.
     pub(crate) fn lap(&self) -> f64 {
-        let mut latency = self.told.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latency = self.shared.latency.lock().unwrap_or_else(PoisonError::into_inner);
         let p99 = p99_ms(&latency.lap);
         latency.lap.reset();
         p99
     }
 
-    /// Of all writes, once the last one is answered.
-    pub(crate) async fn end(self) -> Result<Seen, Failure> {
-        self.told.ends.store(true, Ordering::Relaxed);
+    /// Stops the load, waits for the writes in flight, and returns the latencies of the whole run.
+    pub(crate) async fn end(self) -> Result<LoadSummary, Failure> {
+        self.shared.should_stop.store(true, Ordering::Relaxed);
         self.writer.await?;
-        let latency = self.told.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let latency = self.shared.latency.lock().unwrap_or_else(PoisonError::into_inner);
         if latency.whole.is_empty() {
             return Err("nothing was written".into());
         }
-        let [slowest, standstill] = [Duration::from_micros(latency.whole.max()), latency.standstill]
+        let [slowest, longest_stall] = [Duration::from_micros(latency.whole.max()), latency.longest_stall]
             .map(|time| time.as_secs_f64() * 1000.0);
-        Ok(Seen { p99: p99_ms(&latency.whole), slowest, standstill })
+        Ok(LoadSummary { p99: p99_ms(&latency.whole), slowest, longest_stall })
     }
 }
 
-#[allow(clippy::cast_precision_loss)] // milliseconds, for people
+#[allow(clippy::cast_precision_loss)] // an approximate value suffices
 fn p99_ms(latency: &Histogram<u64>) -> f64 {
     latency.value_at_quantile(0.99) as f64 / 1000.0
 }
 
-async fn write(node: Node<Store>, per_second: u64, state: State, told: Arc<Told>) {
+/// Issues the due writes at every [`TICK`], and records their latencies, until the load is stopped.
+async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Shared>) {
     let begin = Instant::now();
     let (mut due, mut owed, mut running) = (begin, 0, JoinSet::new());
-    let (mut number, mut ticked, mut standstill) = (0_u64, begin, Duration::ZERO);
-    while !told.ends.load(Ordering::Relaxed) {
+    let (mut number, mut ticked, mut longest_stall) = (0_u64, begin, Duration::ZERO);
+    while !shared.should_stop.load(Ordering::Relaxed) {
         due += TICK;
         sleep_until(due).await;
-        standstill = standstill.max(ticked.elapsed());
+        longest_stall = longest_stall.max(ticked.elapsed());
         ticked = Instant::now();
         owed += per_second;
         let write = |_| {
-            // Knuth's generator for 64 bits; its upper ones are the random ones.
+            // Knuth's 64-bit linear congruential generator. Only its upper bits are random.
             number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             node.propose(state.overwrite(number >> 20))
         };
         let writes: Vec<_> = (0..owed / 1000).map(write).collect();
         owed %= 1000;
-        let told = Arc::clone(&told);
+        let shared = Arc::clone(&shared);
         running.spawn(async move {
-            let answers = join_all(writes).await;
-            let took = if answers.iter().all(Result::is_ok) { due.elapsed() } else { FAILED };
-            let (micros, count) = (took.as_micros() as u64, answers.len() as u64);
-            told.written.fetch_add(count, Ordering::Relaxed);
+            let responses = join_all(writes).await;
+            let took = if responses.iter().all(Result::is_ok) { due.elapsed() } else { FAILED_LATENCY };
+            let (micros, count) = (took.as_micros() as u64, responses.len() as u64);
+            shared.written.fetch_add(count, Ordering::Relaxed);
             if due > begin + WARM_UP {
-                let mut latency = told.latency.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut latency = shared.latency.lock().unwrap_or_else(PoisonError::into_inner);
                 latency.whole.saturating_record_n(micros, count);
                 latency.lap.saturating_record_n(micros, count);
             }
         });
         while running.try_join_next().is_some() {}
     }
-    told.latency.lock().unwrap_or_else(PoisonError::into_inner).standstill = standstill.max(ticked.elapsed());
+    shared.latency.lock().unwrap_or_else(PoisonError::into_inner).longest_stall =
+        longest_stall.max(ticked.elapsed());
     while running.join_next().await.is_some() {}
 }

@@ -1,20 +1,28 @@
-//! How much writes slow down, and memory grows, while a large state is snapshotted and sent to a new member.
+//! Measures write latency and memory while a large state is snapshotted and sent to a new member.
 //!
-//! `cargo bench --bench snapshot` runs three members over TCP with files, each a process of its own. All hold the state in memory, in the
-//! store of `extensions/kv`, and one of them leads and is written to at a fixed rate. In turn, nothing else happens for a while; the same
-//! bytes move at the same rate, without us; and the leader takes a snapshot and sends it to a new member, which ends with all of it in its
-//! memory. It prints the p99 of the writes in all three; how far the memory of the sender grew, beside what was overwritten while the
-//! snapshot was being taken; and what the receiver took beyond the state.
+//! `cargo bench --bench snapshot` runs 3 members over TCP with files, each in its own process. The state machine is the in-memory store of
+//! `extensions/kv`. The leader receives writes at a fixed rate. Each round measures their p99 latency in 3 situations:
 //!
-//! Only the leader takes snapshots, for the members of this cluster share one disk, as those of others do not. By default the
-//! state has 64 MiB; the goal is about 1 GiB: `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate 0` sends as fast as it
-//! goes, `--value` is how long a value is.
+//! 1. Nothing else runs.
+//! 2. A plain file of the snapshot's size is transferred at the same rate, as a baseline.
+//! 3. The leader takes a snapshot and sends it to a new member, which restores it.
 //!
-//! With `--backup` the leader is [backed up](backup) instead.
+//! The benchmark also prints the sender's memory growth, the bytes overwritten during the snapshot, and the receiver's memory beyond the state.
+//!
+//! Only the leader takes snapshots, because the members share one disk. The state has 64 MiB by default. For 1 GiB, pass
+//! `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate` is in MiB/s, and 0 means no limit. `--value` is the size of a value in bytes.
+//!
+//! `--backup` measures a [backup](backup) of the leader instead.
 
 mod backup;
-mod courier;
-#[allow(dead_code, unused_imports, unreachable_pub, reason = "the store is all of it; what serves it is not")]
+mod cluster;
+mod file_transfer;
+#[allow(
+    dead_code,
+    unused_imports,
+    unreachable_pub,
+    reason = "the benchmark uses only the store, not the server around it"
+)]
 #[path = "../../extensions/kv/src/state"]
 mod kv {
     pub(crate) mod command;
@@ -31,16 +39,15 @@ mod member;
 mod paced;
 mod process;
 mod state;
-mod trial;
 
 use benches::Failure;
 use benches::median::median;
 use benches::process::number;
+use cluster::{Cluster, Transfer};
 use kv::{command, store};
 use state::State;
-use trial::{Cluster, Transfer};
 
-/// What is asked for on the command line.
+/// The parameters from the command line.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     pub(crate) state: State,
@@ -69,9 +76,10 @@ fn main() -> Result<(), Failure> {
     }
 }
 
+/// Runs the rounds, and prints the latencies and the memory of each.
 fn measure(plan: &Plan) -> Result<(), Failure> {
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(plan, folder.path())?;
+    let directory = tempfile::tempdir()?;
+    let mut cluster = Cluster::start(plan, directory.path())?;
     let rate = plan.bytes_per_second.map_or("no limit".to_owned(), |rate| format!("{} MiB/s", rate >> 20));
     println!(
         "a state of {} keys, {} MiB as a snapshot and {} MiB in memory; {rate}; {} writes/s of {} bytes, files synced",
@@ -81,19 +89,19 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
         plan.writes_per_second,
         plan.state.value_bytes
     );
-    let (mut ratios, mut sender_most, mut receiver_most) = (Vec::new(), 0_i64, 0_i64);
+    let (mut ratios, mut sender_extra, mut receiver_extra) = (Vec::new(), 0_i64, 0_i64);
     for round in 0..plan.rounds {
-        let rest = cluster.rest()?;
-        // The second measurement may find the disk busy with what is left of the first: they take turns.
-        let (moving, transfer) = if round % 2 == 0 {
-            let transfer = cluster.welcome(4 + round)?;
-            (cluster.beside()?, transfer)
+        let idle = cluster.measure_idle()?;
+        // Alternate the order, because the disk may still be busy with the first measurement when the second begins.
+        let (baseline, transfer) = if round % 2 == 0 {
+            let transfer = cluster.measure_transfer(4 + round)?;
+            (cluster.measure_baseline()?, transfer)
         } else {
-            let moving = cluster.beside()?;
-            (moving, cluster.welcome(4 + round)?)
+            let baseline = cluster.measure_baseline()?;
+            (baseline, cluster.measure_transfer(4 + round)?)
         };
         println!(
-            "p99 {rest:.2} ms at rest, {moving} beside the same bytes, {} beside the snapshot",
+            "p99 {idle:.2} ms idle, {baseline} beside a plain file transfer, {} beside the snapshot",
             transfer.p99
         );
         let Transfer { p99, sender_before, sender_grew, overwritten, receiver, .. } = transfer;
@@ -104,17 +112,20 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
             overwritten >> 20,
             receiver >> 20
         );
-        sender_most = sender_most.max(sender_grew.cast_signed() - overwritten.cast_signed());
-        receiver_most = receiver_most.max(receiver.cast_signed() - cluster.state_bytes.cast_signed());
-        ratios.push(p99.whole / moving.whole);
+        sender_extra = sender_extra.max(sender_grew.cast_signed() - overwritten.cast_signed());
+        receiver_extra = receiver_extra.max(receiver.cast_signed() - cluster.state_bytes.cast_signed());
+        ratios.push(p99.whole / baseline.whole);
     }
-    println!("ratios {ratios:.2?}, median {:.2} (at most 1.3 is the goal)", median(&ratios));
+    println!("ratios {ratios:.2?}, median {:.2}", median(&ratios));
     println!(
-        "memory beyond what the goal allows for: sender {} MiB, receiver {} MiB at most (64 MiB is the goal)",
-        sender_most >> 20,
-        receiver_most >> 20
+        "peak extra memory: sender {} MiB beyond the overwritten values, receiver {} MiB beyond the state",
+        sender_extra >> 20,
+        receiver_extra >> 20
     );
-    let now = cluster.now()?;
-    println!("generation {} before, {now} after; the same means that nobody was elected", cluster.generation);
+    let now = cluster.current_generation()?;
+    println!(
+        "generation {} before, {now} after; equal generations mean that there was no election",
+        cluster.generation
+    );
     Ok(())
 }

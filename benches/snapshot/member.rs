@@ -1,4 +1,4 @@
-//! [`Member`]: a process of this benchmark, as the one that measures sees it.
+//! [`Member`]: the parent's handle of a child process of this benchmark.
 
 use std::fmt::Display;
 use std::fs;
@@ -7,46 +7,47 @@ use std::str::FromStr;
 use benches::Failure;
 use benches::process::{Process, memory};
 
+/// A child process, with access to its memory statistics.
 pub(crate) struct Member {
     process: Process,
-    /// What it said first.
-    pub(crate) greeting: String,
+    /// The line that the child printed when it was ready.
+    pub(crate) first_response: String,
 }
 
 impl Member {
-    /// Starts one with these arguments. It answers once it is there.
+    /// Starts a child process with `arguments`, and waits for its first response.
     pub(crate) fn start(arguments: impl IntoIterator<Item = String>) -> Result<Self, Failure> {
         let mut process = Process::start(arguments)?;
-        let greeting = process.answer()?;
-        Ok(Self { process, greeting })
+        let first_response = process.read_response()?;
+        Ok(Self { process, first_response })
     }
 
-    /// Asks for something, and waits for the answer.
-    pub(crate) fn ask(&mut self, order: impl Display) -> Result<String, Failure> {
-        self.process.ask(order)
+    /// Sends a request, and waits for its response.
+    pub(crate) fn ask(&mut self, request: impl Display) -> Result<String, Failure> {
+        self.process.ask(request)
     }
 
-    /// Asks for numbers.
-    pub(crate) fn numbers<T: FromStr>(&mut self, order: impl Display) -> Result<Vec<T>, Failure>
+    /// Sends a request, and parses the response as numbers that are separated by spaces.
+    pub(crate) fn numbers<T: FromStr>(&mut self, request: impl Display) -> Result<Vec<T>, Failure>
     where
         T::Err: std::error::Error + Send + Sync + 'static,
     {
-        let answer = self.ask(order)?;
-        answer.split(' ').map(|number| number.parse().map_err(Failure::from)).collect()
+        let response = self.ask(request)?;
+        response.split(' ').map(|number| number.parse().map_err(Failure::from)).collect()
     }
 
-    /// The memory that it has, in bytes.
+    /// Returns the resident memory of the process, in bytes.
     pub(crate) fn resident_bytes(&self) -> Result<u64, Failure> {
         memory(self.process.id(), "VmRSS:")
     }
 
-    /// The most that it had since [`forget_peak`](Self::forget_peak), in bytes.
+    /// Returns the peak resident memory since [`reset_peak`](Self::reset_peak), in bytes.
     pub(crate) fn peak_bytes(&self) -> Result<u64, Failure> {
         memory(self.process.id(), "VmHWM:")
     }
 
-    /// From now on it is looked at anew how much memory it has at most.
-    pub(crate) fn forget_peak(&self) -> Result<(), Failure> {
+    /// Resets the kernel's record of the peak resident memory of the process.
+    pub(crate) fn reset_peak(&self) -> Result<(), Failure> {
         // See "clear_refs" in proc(5).
         Ok(fs::write(format!("/proc/{}/clear_refs", self.process.id()), "5")?)
     }

@@ -1,4 +1,4 @@
-//! The processes of this benchmark: members, and scales that tell what a state takes in memory.
+//! The child processes of this benchmark: cluster members, and 2 helpers that measure the memory of the state alone.
 
 use std::fs::File;
 use std::io::stdin;
@@ -7,94 +7,94 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::client::{ClientAccess, Permission};
-use quorate::config::ClientListenerConfig;
+use quorate::config::{ClientListenerConfig, TcpConfig};
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{
-    ApplyContext, ClientListener, CompactionPolicy, FileLog, Node, NodeId, Options, Queryable, Raft,
-    ReadLevel, StateMachine, Tcp, TcpOptions,
+    ApplyContext, ClientListener, FileLog, Node, NodeConfig, NodeId, Queryable, Raft, ReadLevel,
+    StateMachine, Tcp,
 };
 use tokio::time::sleep;
 
 use crate::command::{Command, Step};
-use crate::load::{Load, Seen};
+use crate::load::{Load, LoadSummary};
 use crate::state::State;
 use crate::store::Store;
 use benches::Failure;
-use benches::process::{answer, memory, orders, peers as peers_of};
+use benches::process::{memory, peers as peers_of, requests, respond};
 
-/// Commands under way at once while the state is filled in.
-const FILLING: usize = 16;
-const PAUSE: Duration = Duration::from_millis(20);
+/// Number of commands in flight while the state is filled.
+const FILL_IN_FLIGHT: usize = 16;
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Runs one of them.
+/// Runs the child process that the first argument selects.
 pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words[..] {
-        ["put", state, into] => put(state.parse()?, Path::new(into)),
-        ["weigh", from] => weigh(Path::new(from)),
-        ["member", id, folder, rate, entries, how, ref peers @ ..] => {
+        ["write-snapshot", state, into] => write_snapshot(state.parse()?, Path::new(into)),
+        ["measure-memory", from] => measure_memory(Path::new(from)),
+        ["member", id, directory, rate, entries, mode, ref peers @ ..] => {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(async {
-                let policy = CompactionPolicy {
-                    snapshot_every_bytes: u64::MAX,
-                    snapshot_every_entries: entries.parse()?,
-                    keep_bytes: 1 << 20,
-                    ..CompactionPolicy::default()
-                };
-                let node = start(id.parse()?, Path::new(folder), rate.parse()?, policy, how, peers).await?;
-                Orders { node, load: None, listener: None }.take().await
+                let config = NodeConfig::default()
+                    .snapshot_every_bytes(u64::MAX)
+                    .snapshot_every_entries(entries.parse()?)
+                    .keep_bytes(1 << 20);
+                let node =
+                    start(id.parse()?, Path::new(directory), rate.parse()?, config, mode, peers).await?;
+                MemberServer { node, load: None, listener: None }.serve().await
             })
         }
-        _ => Err("no such process".into()),
+        _ => Err("unknown kind of child process".into()),
     }
 }
 
-/// Puts the state into a file, as a snapshot of the store.
-fn put(state: State, into: &Path) -> Result<(), Failure> {
+/// Builds the state, and writes its snapshot to the file `into`.
+fn write_snapshot(state: State, into: &Path) -> Result<(), Failure> {
     let mut store = Store::default();
     for command in state.commands() {
         store.apply(ApplyContext { index: Index(1), offset: 0, time: LogTime(1) }, command);
     }
     store.snapshot().write_to(&mut File::create(into)?)?;
-    answer("done");
+    respond("done");
     Ok(())
 }
 
-/// Tells what the state in that file takes in memory.
-fn weigh(from: &Path) -> Result<(), Failure> {
+/// Restores the snapshot in the file `from`, and responds with the growth of the resident memory in bytes.
+fn measure_memory(from: &Path) -> Result<(), Failure> {
     let (process, mut store) = (std::process::id(), Store::default());
     let before = memory(process, "VmRSS:")?;
     store.restore(&mut File::open(from)?)?;
-    answer(memory(process, "VmRSS:")?.saturating_sub(before));
+    respond(memory(process, "VmRSS:")?.saturating_sub(before));
     stdin().lines().map_while(Result::ok).last();
     drop(store);
     Ok(())
 }
 
-/// Starts a node with the options of `extensions/kv`, but for when it takes snapshots and how fast it sends them.
+/// Starts a node that sends snapshots at `rate` bytes per second, or without a limit if `rate` is 0. If `mode` is `join`, the node joins an
+/// existing cluster.
 async fn start(
     id: u64,
-    folder: &Path,
+    directory: &Path,
     rate: u64,
-    compaction: CompactionPolicy,
-    how: &str,
+    config: NodeConfig,
+    mode: &str,
     peers: &[&str],
 ) -> Result<Node<Store>, Failure> {
     let peers = peers_of(peers)?;
-    let address = peers.iter().find(|(peer, _)| *peer == id).ok_or("it has no address")?.1;
-    let tcp = TcpOptions { bulk_bytes_per_second_max: (rate > 0).then_some(rate), ..TcpOptions::default() };
+    let address = peers.iter().find(|(peer, _)| *peer == id).ok_or("the member has no address")?.1;
+    let tcp = TcpConfig::default().bulk_bytes_per_second_max((rate > 0).then_some(rate));
     let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
-    let transport = Tcp::listen(address).await?.with_peers(id, peers).with_options(tcp);
+    let transport = Tcp::listen(address).await?.with_peers(id, peers).with_config(tcp);
     let builder = Node::<Store>::builder("snapshot", id, members, Store::default())
-        .storage(FileLog::open(folder)?)
+        .storage(FileLog::open(directory)?)
         .transport(transport)
         .engine::<Raft>()
-        .options(Options { compaction, ..Options::default() });
-    let builder = if how == "join" { builder.join() } else { builder };
+        .config(config);
+    let builder = if mode == "join" { builder.join() } else { builder };
     Ok(builder.start()?)
 }
 
-/// A client listener needs it. Here it serves backups only.
+/// Required by `ClientListener`, which this benchmark uses only for backups.
 impl Queryable for Store {
     type Query = ();
     type Answer = ();
@@ -102,31 +102,32 @@ impl Queryable for Store {
     fn query(&self, (): ()) {}
 }
 
-/// A member that takes orders.
-struct Orders {
+/// A member that serves the requests of the parent process.
+struct MemberServer {
     node: Node<Store>,
     load: Option<Load>,
     listener: Option<ClientListener>,
 }
 
-impl Orders {
-    async fn take(mut self) -> Result<(), Failure> {
-        answer("started");
-        let mut orders = orders();
-        while let Some(line) = orders.recv().await {
+impl MemberServer {
+    async fn serve(mut self) -> Result<(), Failure> {
+        respond("started");
+        let mut requests = requests();
+        while let Some(line) = requests.recv().await {
             let words: Vec<&str> = line.split(' ').collect();
-            answer(self.carry_out(&words).await?);
+            respond(self.execute(&words).await?);
         }
         Ok(())
     }
 
-    async fn carry_out(&mut self, words: &[&str]) -> Result<String, Failure> {
+    /// Executes one request of the parent process, and returns the response.
+    async fn execute(&mut self, words: &[&str]) -> Result<String, Failure> {
         let status = self.node.status();
         Ok(match *words {
             ["lead"] => {
                 while self.node.wait_for_leader().await? != self.node.id() {
                     let _ = self.node.transfer_leadership(Some(self.node.id())).await;
-                    sleep(PAUSE).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 "led".to_owned()
             }
@@ -134,9 +135,9 @@ impl Orders {
                 self.fill(state.parse()?).await;
                 "filled".to_owned()
             }
-            ["charge", entries] => {
-                self.charge(entries.parse()?).await;
-                "charged".to_owned()
+            ["pad-log", entries] => {
+                self.pad_log(entries.parse()?).await;
+                "padded".to_owned()
             }
             ["load", per_second, state] => {
                 self.load = Some(Load::begin(self.node.clone(), per_second.parse()?, state.parse()?)?);
@@ -145,9 +146,9 @@ impl Orders {
             ["lap"] => self.load.as_ref().map_or(0.0, Load::lap).to_string(),
             ["written"] => self.load.as_ref().map_or(0, Load::written).to_string(),
             ["end"] => {
-                let Seen { p99, slowest, standstill } =
+                let LoadSummary { p99, slowest, longest_stall } =
                     self.load.take().ok_or("there is no load")?.end().await?;
-                format!("{p99} {slowest} {standstill}")
+                format!("{p99} {slowest} {longest_stall}")
             }
             ["listen"] => {
                 let access = ClientAccess::default().anonymous(Permission::Administer);
@@ -158,8 +159,8 @@ impl Orders {
                 );
                 self.listener.insert(listener.await?).local_addr().to_string()
             }
-            ["take"] => {
-                // Without a new entry the last snapshot would do.
+            ["take-snapshot"] => {
+                // Without a new entry, the node would reuse its last snapshot.
                 self.propose(Step::Delete(Vec::new()).into()).await;
                 self.node.take_snapshot().await?.to_string()
             }
@@ -175,50 +176,50 @@ impl Orders {
             ["snapshot"] => status.snapshot.0.to_string(),
             ["generation"] => status.generation.to_string(),
             ["keys", index] => self.keys(Index(index.parse()?)).await?.to_string(),
-            _ => return Err("no such order".into()),
+            _ => return Err("unknown request".into()),
         })
     }
 
-    /// Brings the state about.
+    /// Proposes the commands that build `state`.
     async fn fill(&self, state: State) {
         let mut commands = state.commands();
         loop {
-            let some: Vec<Command> = commands.by_ref().take(FILLING).collect();
-            if some.is_empty() {
+            let batch: Vec<Command> = commands.by_ref().take(FILL_IN_FLIGHT).collect();
+            if batch.is_empty() {
                 return;
             }
-            join_all(some.into_iter().map(|command| self.propose(command))).await;
+            join_all(batch.into_iter().map(|command| self.propose(command))).await;
         }
     }
 
-    /// Writes entries that change nothing, until so many have come since the last snapshot.
-    async fn charge(&self, entries: u64) {
+    /// Proposes no-op commands until `entries` entries have been applied since the last snapshot.
+    async fn pad_log(&self, entries: u64) {
         loop {
             let status = self.node.status();
-            let came = status.applied.0.saturating_sub(status.snapshot.0);
-            if came >= entries {
+            let since_snapshot = status.applied.0.saturating_sub(status.snapshot.0);
+            if since_snapshot >= entries {
                 return;
             }
-            for _ in came..entries {
+            for _ in since_snapshot..entries {
                 self.propose(Step::Delete(Vec::new()).into()).await;
             }
         }
     }
 
-    /// Proposes what may as well happen twice, until it has happened: the disk may be slow.
+    /// Proposes an idempotent command, and retries until it succeeds or the node stops. A slow disk can make a proposal time out.
     async fn propose(&self, command: Command) {
         while self.node.propose(command.clone()).await.is_err_and(|_| self.node.status().stopped.is_none()) {
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// How many keys it holds, once it has come to that entry.
+    /// Returns the number of keys, once the node has applied the entry at `index`.
     async fn keys(&self, index: Index) -> Result<usize, Failure> {
         loop {
             match self.node.read_at(ReadLevel::AtLeast(index), |store| store.keys.len()).await {
                 Ok(keys) => return Ok(keys),
                 Err(error) if self.node.status().stopped.is_some() => return Err(error.into()),
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => sleep(RETRY_INTERVAL).await,
             }
         }
     }

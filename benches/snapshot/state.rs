@@ -1,4 +1,4 @@
-//! [`State`]: what all members hold: so many keys, with values of one length.
+//! [`State`]: the size of the key-value state that all members hold, and the commands that build it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,25 +8,25 @@ use bytes::Bytes;
 use crate::command::{Command, Condition, Lifetime, Set, SetAnswer, Step};
 use benches::Failure;
 
-/// How large the state is.
+/// The number of keys in the state, and the size of each value.
 #[derive(Clone, Copy)]
 pub(crate) struct State {
     pub(crate) keys: u64,
     pub(crate) value_bytes: u64,
 }
 
-/// What a key takes in a snapshot of the store, beside its value.
+/// Bytes that a key takes in a snapshot of the store, excluding its value.
 const KEY_BYTES: u64 = 12 + 24;
-/// Keys that are filled in at once.
-const FILLED: u64 = 500;
+/// Number of keys that one command sets while the state is filled.
+const KEYS_PER_COMMAND: u64 = 500;
 
 impl State {
-    /// One that takes so many bytes as a snapshot.
+    /// Returns a state whose snapshot has about `bytes` bytes.
     pub(crate) fn of_bytes(bytes: u64, value_bytes: u64) -> Self {
         Self { keys: (bytes / (value_bytes + KEY_BYTES)).max(1), value_bytes }
     }
 
-    /// How much it takes as a snapshot.
+    /// Returns the size of the state's snapshot, in bytes.
     pub(crate) const fn bytes(&self) -> u64 {
         self.keys * (self.value_bytes + KEY_BYTES)
     }
@@ -36,16 +36,16 @@ impl State {
         (format!("key:{:08}", number % self.keys).into(), value.into())
     }
 
-    /// The commands that bring it about.
+    /// Returns the commands that build the state.
     pub(crate) fn commands(self) -> impl Iterator<Item = Command> {
-        let firsts = (0..self.keys).step_by(FILLED as usize);
+        let firsts = (0..self.keys).step_by(KEYS_PER_COMMAND as usize);
         firsts.map(move |first| {
-            let numbers = first..(first + FILLED).min(self.keys);
+            let numbers = first..(first + KEYS_PER_COMMAND).min(self.keys);
             Step::SetMany(numbers.map(|number| self.pair(number)).collect()).into()
         })
     }
 
-    /// A command that overwrites one value.
+    /// Returns a command that overwrites the value of one key.
     pub(crate) fn overwrite(&self, number: u64) -> Command {
         let (key, value) = self.pair(number);
         let (condition, lifetime, answer) = (Condition::Always, Lifetime::Unlimited, SetAnswer::Done);
@@ -63,7 +63,7 @@ impl FromStr for State {
     type Err = Failure;
 
     fn from_str(text: &str) -> Result<Self, Failure> {
-        let (keys, value_bytes) = text.split_once('x').ok_or("a state is KEYSxBYTES")?;
+        let (keys, value_bytes) = text.split_once('x').ok_or("a state must have the form KEYSxBYTES")?;
         Ok(Self { keys: keys.parse()?, value_bytes: value_bytes.parse()? })
     }
 }

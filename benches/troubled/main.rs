@@ -1,12 +1,11 @@
-//! The cost of three faulty peers for the others: one paused, one flapping, one unreachable, of seven.
+//! Measures how 3 faulty members of 7 affect the write throughput of the 4 healthy members.
 //!
-//! `cargo bench --bench troubled` runs two clusters of processes side by side and loads them in turn. In both, four of
-//! seven members are healthy. In the first the other three are absent: nothing listens at their addresses. In the other
-//! one is stopped by SIGSTOP, every connection to and from one is reset again and again, and the address of one
-//! swallows whatever is sent there. `-- --rounds 3 --seconds 1` makes it shorter.
+//! `cargo bench --bench faulty` runs 2 clusters of processes, and loads them alternately. In the baseline cluster, the 3 other members are
+//! down: nothing listens at their addresses. In the faulty cluster, one member is paused by SIGSTOP, one member's connections are reset
+//! repeatedly, and one member's address discards all data. `-- --rounds 3 --seconds 1` shortens the run.
 
 mod member;
-mod wires;
+mod proxy;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,11 +18,11 @@ use benches::Failure;
 use benches::median::median;
 use benches::process::{self, number};
 use member::Member;
+use proxy::Fault;
 use tests::ports::free_ports;
-use wires::{Trouble, wire};
 
-/// Members that are well. Four of seven are a quorum.
-const WELL: u64 = 4;
+/// Number of healthy members, which is a quorum of 7. The next 3 constants are the ids of the faulty members.
+const HEALTHY: u64 = 4;
 const PAUSED: u64 = 5;
 const FLAPPING: u64 = 6;
 const UNREACHABLE: u64 = 7;
@@ -34,77 +33,79 @@ fn main() -> Result<(), Failure> {
         return member::run(&arguments);
     }
     let (rounds, seconds) = (number("--rounds", 7)?, number("--seconds", 3)?);
-    let folder = tempfile::tempdir()?;
-    let mut healthy = Cluster::start(&folder.path().join("healthy"), false)?;
-    let mut troubled = Cluster::start(&folder.path().join("troubled"), true)?;
-    println!("{CLIENTS} clients at the leader, 256 bytes, files synced; {seconds} s each, in turn");
+    let directory = tempfile::tempdir()?;
+    let mut baseline = Cluster::start(&directory.path().join("healthy"), false)?;
+    let mut faulty = Cluster::start(&directory.path().join("troubled"), true)?;
+    println!("{CLIENTS} clients at the leader, 256 bytes, files synced; {seconds} s each, alternating");
     println!("{:>14} {:>14} {:>7}", "absent/s", "troubled/s", "ratio");
     let mut ratios = Vec::new();
     for _ in 0..rounds {
-        let (absent, trouble) = (healthy.load(seconds)?, troubled.load(seconds)?);
-        println!("{absent:>14.0} {trouble:>14.0} {:>7.2}", trouble / absent);
-        ratios.push(trouble / absent);
+        let (baseline_rate, faulty_rate) = (baseline.load(seconds)?, faulty.load(seconds)?);
+        println!("{baseline_rate:>14.0} {faulty_rate:>14.0} {:>7.2}", faulty_rate / baseline_rate);
+        ratios.push(faulty_rate / baseline_rate);
     }
-    println!("median ratio {:.2}; at least 0.8 is the goal", median(&ratios));
-    for cluster in [&healthy, &troubled] {
+    println!("median ratio {:.2}", median(&ratios));
+    for cluster in [&baseline, &faulty] {
         println!(
             "generation {} at the start, {} at the end; node {} leads",
-            cluster.generation, cluster.now, cluster.leader
+            cluster.generation, cluster.latest_generation, cluster.leader
         );
     }
     Ok(())
 }
 
-/// Seven members, of which the last three are absent or faulty.
+/// A cluster of 7 members, of which the last 3 are down or faulty.
 struct Cluster {
     members: Vec<Member>,
     leader: u64,
-    /// When it started, and when it was last loaded.
+    /// The leader's generation (term) before the first measurement.
     generation: String,
-    now: String,
+    /// The generation at the start of the latest measurement.
+    latest_generation: String,
 }
 
 impl Cluster {
-    fn start(folder: &Path, in_trouble: bool) -> Result<Self, Failure> {
+    /// Starts 7 members. Then injects the faults if `is_faulty` is true, and otherwise kills the last 3 members.
+    fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {
         let at =
             free_ports::<{ UNREACHABLE as usize }>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
-        let begun = Arc::new(AtomicBool::new(false));
+        let faults_enabled = Arc::new(AtomicBool::new(false));
         let address = |from: u64, to: u64| -> Result<SocketAddr, Failure> {
             let real = at[to as usize - 1];
             Ok(match (from, to) {
-                _ if !in_trouble || from == to => real,
-                (_, UNREACHABLE) => wire(real, Trouble::Swallows, &begun)?,
-                (FLAPPING, _) | (_, FLAPPING) => wire(real, Trouble::Flaps, &begun)?,
+                _ if !is_faulty || from == to => real,
+                (_, UNREACHABLE) => proxy::start(real, Fault::Blackhole, &faults_enabled)?,
+                (FLAPPING, _) | (_, FLAPPING) => proxy::start(real, Fault::Flapping, &faults_enabled)?,
                 _ => real,
             })
         };
         let start = |id: u64| -> Result<Member, Failure> {
             let peers: Result<Vec<_>, _> =
                 (1..=UNREACHABLE).map(|to| Ok::<_, Failure>((to, address(id, to)?))).collect();
-            Member::start(id, &folder.join(id.to_string()), &peers?)
+            Member::start(id, &directory.join(id.to_string()), &peers?)
         };
-        // All bootstrap the cluster together; the faults of three of them begin afterwards.
+        // All members bootstrap the cluster. The faults begin afterwards.
         let mut members = (1..=UNREACHABLE).map(start).collect::<Result<Vec<_>, _>>()?;
         members[0].leader()?;
         members[0].load(1, 1)?;
-        begun.store(true, Ordering::Relaxed);
-        if in_trouble {
+        faults_enabled.store(true, Ordering::Relaxed);
+        if is_faulty {
             members.truncate(FLAPPING as usize);
             let paused = members[PAUSED as usize - 1].process().to_string();
             Command::new("kill").args(["-STOP", &paused]).status()?;
         } else {
-            members.truncate(WELL as usize);
+            members.truncate(HEALTHY as usize);
         }
-        // Had one of them led, another does by now.
+        // Wait for an election, in case a faulty member was the leader.
         std::thread::sleep(Duration::from_secs(5));
         let (leader, generation) = members[0].leader()?;
-        let now = generation.clone();
-        Ok(Self { members, leader, generation, now })
+        let latest_generation = generation.clone();
+        Ok(Self { members, leader, generation, latest_generation })
     }
 
-    /// Writes per second at the leader.
+    /// Loads the current leader for `seconds`, and returns the writes per second.
     fn load(&mut self, seconds: u64) -> Result<f64, Failure> {
-        (self.leader, self.now) = self.members[0].leader()?;
+        (self.leader, self.latest_generation) = self.members[0].leader()?;
         self.members[self.leader as usize - 1].load(CLIENTS, seconds)
     }
 }

@@ -1,4 +1,4 @@
-//! Faulty wires: proxies on threads of their own.
+//! TCP proxies that inject network faults. Each runs on its own threads.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -7,46 +7,50 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// What a wire does.
+/// The fault that a proxy injects.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trouble {
-    /// Each connection breaks after a moment.
-    Flaps,
-    /// Connections are taken, and nothing ever comes back.
-    Swallows,
+pub(crate) enum Fault {
+    /// The proxy closes each connection after [`FLAP_INTERVAL`].
+    Flapping,
+    /// The proxy accepts connections, discards all data, and never responds.
+    Blackhole,
 }
 
-/// How long a flapping connection lasts.
-const FLAP: Duration = Duration::from_millis(300);
+/// Lifetime of a flapping connection.
+const FLAP_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A wire that leads to `to`. Returns where it is dialled.
-///
-/// Until `begun` it is a good wire.
-pub(crate) fn wire(to: SocketAddr, trouble: Trouble, begun: &Arc<AtomicBool>) -> std::io::Result<SocketAddr> {
-    let begun = Arc::clone(begun);
+/// Starts a proxy to the address `to`, and returns the proxy's address. The proxy injects `fault` once `faults_enabled` is set.
+pub(crate) fn start(
+    to: SocketAddr,
+    fault: Fault,
+    faults_enabled: &Arc<AtomicBool>,
+) -> std::io::Result<SocketAddr> {
+    let faults_enabled = Arc::clone(faults_enabled);
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let at = listener.local_addr()?;
     thread::spawn(move || {
-        for near in listener.incoming().flatten() {
-            let begun = Arc::clone(&begun);
-            thread::spawn(move || match trouble {
-                Trouble::Swallows if begun.load(Ordering::Relaxed) => swallow(near),
-                _ => carry(near, to, &begun),
+        for inbound in listener.incoming().flatten() {
+            let faults_enabled = Arc::clone(&faults_enabled);
+            thread::spawn(move || match fault {
+                Fault::Blackhole if faults_enabled.load(Ordering::Relaxed) => discard(inbound),
+                _ => forward(inbound, to, &faults_enabled),
             });
         }
     });
     Ok(at)
 }
 
-fn swallow(mut near: TcpStream) {
+/// Reads and discards data until the connection closes.
+fn discard(mut inbound: TcpStream) {
     let mut bytes = [0; 4096];
-    while matches!(near.read(&mut bytes), Ok(1..)) {}
+    while matches!(inbound.read(&mut bytes), Ok(1..)) {}
 }
 
-/// Carries bytes both ways, until a moment after the fault has begun.
-fn carry(near: TcpStream, to: SocketAddr, begun: &AtomicBool) {
-    let Ok(far) = TcpStream::connect(to) else { return };
-    let ends = [(&near, &far), (&far, &near)].map(|(from, to)| (from.try_clone(), to.try_clone()));
+/// Forwards bytes in both directions. Closes both connections [`FLAP_INTERVAL`] after it finds `faults_enabled` set.
+fn forward(inbound: TcpStream, to: SocketAddr, faults_enabled: &AtomicBool) {
+    let Ok(outbound) = TcpStream::connect(to) else { return };
+    let ends =
+        [(&inbound, &outbound), (&outbound, &inbound)].map(|(from, to)| (from.try_clone(), to.try_clone()));
     for (from, to) in ends {
         let (Ok(mut from), Ok(mut to)) = (from, to) else { return };
         thread::spawn(move || {
@@ -58,9 +62,9 @@ fn carry(near: TcpStream, to: SocketAddr, begun: &AtomicBool) {
             }
         });
     }
-    while !begun.load(Ordering::Relaxed) {
-        thread::sleep(FLAP / 10);
+    while !faults_enabled.load(Ordering::Relaxed) {
+        thread::sleep(FLAP_INTERVAL / 10);
     }
-    thread::sleep(FLAP);
-    let _ = (near.shutdown(Shutdown::Both), far.shutdown(Shutdown::Both));
+    thread::sleep(FLAP_INTERVAL);
+    let _ = (inbound.shutdown(Shutdown::Both), outbound.shutdown(Shutdown::Both));
 }

@@ -1,8 +1,8 @@
-//! quorate and its peers in one harness: same process, same payload, same clients, interleaved rounds.
+//! Compares quorate with other libraries in one harness: the same process, payload and clients, in interleaved rounds.
 //!
-//! * [`cluster`]: three nodes in one process, in memory: openraft 0.9 and 0.10, quorate on Raft and on Multi-Paxos.
-//! * [`engines`]: the same without a runtime: raft-rs, omnipaxos, quorate's engines.
-//! * [`wal`]: durable logs: raft-engine, okaywal, storage-file, and the bare file; and what damage does to them.
+//! * [`cluster`]: 3 in-memory nodes in one process, with openraft 0.9 and 0.10, and with quorate on Raft and on Multi-Paxos.
+//! * [`engines`]: 3 protocol cores without a runtime, with raft-rs, omnipaxos and quorate's engines.
+//! * [`wal`]: the throughput and damage detection of durable logs, with raft-engine, okaywal, storage-file and a raw file.
 
 #[path = "../../shared/ceiling.rs"]
 pub mod ceiling;
@@ -17,5 +17,5 @@ pub mod rounds;
 mod sink;
 pub mod wal;
 
-/// Whatever ends a run.
+/// An error that ends a benchmark.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -4,10 +4,10 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_peers::cluster::{self, Place, Plan};
+use quorate_peers::cluster::{self, Plan, Threading};
 use quorate_peers::{Failure, engines, wal};
 
-/// quorate beside its peers: prints tables in Markdown.
+/// Compares quorate with other libraries, and prints Markdown tables.
 #[derive(Parser)]
 struct Options {
     #[command(subcommand)]
@@ -19,7 +19,7 @@ struct Effort {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
-    /// Rounds; each system is measured once in each.
+    /// Number of rounds. Each round measures each system once.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
 }
@@ -32,41 +32,41 @@ impl Effort {
 
 #[derive(Subcommand)]
 enum Table {
-    /// Three nodes in one process, in memory: writes per second.
+    /// Measures the writes per second of 3 in-memory nodes in one process.
     Cluster {
         #[command(flatten)]
         effort: Effort,
-        /// How many clients at once.
+        /// Numbers of concurrent clients.
         #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 1024, 4096])]
         clients: Vec<usize>,
-        /// Bytes of a command.
+        /// Size of a command, in bytes.
         #[arg(long, default_value_t = 256)]
         payload: usize,
-        /// Clients on a runtime of their own.
+        /// Runs the clients on a separate runtime.
         #[arg(long)]
         apart: bool,
-        /// In the shape of openraft's own benchmark: empty commands, clients on a thread of their own, nodes on `--workers`.
+        /// Uses the setup of openraft's own benchmark: empty commands, clients on a separate thread, and nodes on `--workers` threads.
         #[arg(long, conflicts_with_all = ["payload", "apart"])]
         like_openraft: bool,
-        /// The workers of the nodes' runtime. openraft's benchmark has 16, unless it is told otherwise.
+        /// Number of worker threads of the nodes' runtime. The default of openraft's benchmark is 16.
         #[arg(long, requires = "like_openraft", default_value = "16")]
         workers: NonZeroUsize,
     },
-    /// Durable logs, one writer: synced batches per second.
+    /// Measures the synced batches per second of durable logs with one writer.
     Wal {
         #[command(flatten)]
         effort: Effort,
-        /// Entries in a batch.
+        /// Numbers of entries per batch.
         #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 256])]
         batches: Vec<usize>,
     },
-    /// Durable logs: what a damaged file costs.
+    /// Checks whether durable logs lose entries when a file is damaged.
     Damage {
-        /// Flip a bit and cut the file at each byte of this number; 1 tries them all.
+        /// Distance in bytes between the offsets at which a bit is flipped or the file is truncated. 1 tries every offset.
         #[arg(long, default_value_t = 61)]
         step: u64,
     },
-    /// Engines bare, three nodes in one thread: commands per second of processor time.
+    /// Measures the commands per second of CPU time of 3 engines in one thread, without a runtime.
     Engines {
         #[command(flatten)]
         effort: Effort,
@@ -76,12 +76,12 @@ enum Table {
 fn main() -> Result<(), Failure> {
     match Options::parse().table {
         Table::Cluster { effort, clients, payload, apart, like_openraft, workers } => {
-            let (payload, place) = match (like_openraft, apart) {
-                (true, _) => (0, Place::LikeOpenraft(workers.get())),
-                (false, true) => (payload, Place::Apart),
-                (false, false) => (payload, Place::Together),
+            let (payload, threading) = match (like_openraft, apart) {
+                (true, _) => (0, Threading::LikeOpenraft(workers.get())),
+                (false, true) => (payload, Threading::SeparateThreads),
+                (false, false) => (payload, Threading::SharedThread),
             };
-            let plan = Plan { rounds: effort.rounds, time: effort.time(), payload, place };
+            let plan = Plan { rounds: effort.rounds, time: effort.time(), payload, threading };
             cluster::table(plan, &clients)
         }
         Table::Wal { effort, batches } => wal::table(effort.rounds, effort.time(), &batches),

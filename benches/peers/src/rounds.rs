@@ -1,18 +1,17 @@
-//! Interleaved rounds: in each, every system is measured once, so that other load on the machine affects all alike.
-//! Medians, and medians of the ratios within a round.
+//! Interleaved rounds. Each round measures every system once, so that other load on the machine affects all systems equally.
 
 use crate::Failure;
 use crate::median::median;
 
-/// Figures per contestant and round.
+/// The measurements of each contestant in each round.
 pub struct Rounds {
     names: Vec<&'static str>,
     figures: Vec<Vec<f64>>,
 }
 
 impl Rounds {
-    /// Runs every contestant once a round. The order turns by one each round, and back to front every other round, so
-    /// that none always comes after the same one.
+    /// Measures every contestant once per round. The order rotates each round and is reversed every other round, so that no contestant
+    /// always has the same predecessor.
     pub fn run(
         names: &[&'static str],
         rounds: usize,
@@ -20,9 +19,9 @@ impl Rounds {
     ) -> Result<Self, Failure> {
         let mut figures = vec![Vec::new(); names.len()];
         for round in 0..rounds {
-            for turn in 0..names.len() {
-                let turn = if round % 2 == 0 { turn } else { names.len() - 1 - turn };
-                let contestant = (turn + round) % names.len();
+            for position in 0..names.len() {
+                let position = if round % 2 == 0 { position } else { names.len() - 1 - position };
+                let contestant = (position + round) % names.len();
                 let figure =
                     measure(contestant).map_err(|error| format!("{}: {error}", names[contestant]))?;
                 figures[contestant].push(figure);
@@ -31,13 +30,13 @@ impl Rounds {
         Ok(Self { names: names.to_vec(), figures })
     }
 
-    /// The median of one contestant.
+    /// Returns the median of one contestant's measurements.
     pub fn median(&self, contestant: usize) -> f64 {
         median(&self.figures[contestant])
     }
 
-    /// The median, over rounds, of `ours` divided by the best of `theirs`: the one with the highest median. The best of
-    /// each round would be a system that does not exist, made of the best results of all.
+    /// Returns the median over the rounds of `ours` divided by the contestant in `theirs` that has the highest median. Taking the best
+    /// contestant of each round instead would combine the best results of different systems.
     pub fn ratio(&self, ours: usize, theirs: &[usize]) -> f64 {
         let best = theirs.iter().max_by(|one, other| self.median(**one).total_cmp(&self.median(**other)));
         let best = best.map_or(&[][..], |best| &self.figures[*best]);
@@ -45,13 +44,13 @@ impl Rounds {
         median(&ratios)
     }
 
-    /// The systems that were measured.
+    /// Returns the names of the contestants.
     pub fn names(&self) -> &[&'static str] {
         &self.names
     }
 }
 
-/// A rate for people: 1234567 as 1,234,567, to three digits.
+/// Formats a rate with 3 significant digits and thousands separators, such as 1234567 as `1,230,000`.
 pub fn rate(value: f64) -> String {
     if !value.is_finite() {
         return String::from("-");

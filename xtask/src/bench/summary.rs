@@ -125,9 +125,9 @@ const STARTS: Cases = ("a lone node / a follower / all three", &["a lone node", 
 #[rustfmt::skip]
 const COMPARISONS: &[(&str, Cases, Figures)] = &[
     ("writes in memory, relative to openraft", MANY, Cells((OPENRAFT, 7), "{}")),
-    ("the same in the shape of openraft's own benchmark, nodes on 1 worker", MANY, Cells((SHAPE, 7), "{}")),
-    ("that, in % of tasks and channels without protocol, log and state machine", MANY, Percent((SHAPE, 10), "{}")),
-    ("the same with 16 workers", MANY, Percent((WORKERS, 10), "{}")),
+    ("writes in the setup of openraft's own benchmark, nodes on 1 worker, relative to openraft", MANY, Cells((SHAPE, 7), "{}")),
+    ("writes in that setup, 1 worker, in % of tasks and channels without protocol, log and state machine", MANY, Percent((SHAPE, 10), "{}")),
+    ("writes in that setup, 16 workers, in % of tasks and channels without protocol, log and state machine", MANY, Percent((WORKERS, 10), "{}")),
     ("writes in memory on a runtime of one thread, in % of the best `apply_on`", WIDE, Percent((("defaults", "default per second"), 5), "{}")),
     ("writes in memory on `#[tokio::main]`, in % of the best `apply_on`", WIDE, Percent((("threads", "default per second"), 5), "{}")),
     ("writes in memory on Multi-Paxos, in % of Raft", ONE, Percent((("paxos", "memory: clients | Raft"), 4), "{}")),
@@ -137,15 +137,15 @@ const COMPARISONS: &[(&str, Cases, Figures)] = &[
     ("puts of `extensions/kv`, relative to etcd", SOME, Cells((ETCD, 5), "puts | {}")),
     ("linearizable gets of `extensions/kv`, relative to etcd", SOME, Cells((ETCD, 5), "linearizable gets | {}")),
     ("puts of `extensions/kv`, in % of one redis-server that neither replicates nor syncs", BUSY, Percent((ETCD, 8), "puts | {}")),
-    ("the same, in % of a server with three synced files and no protocol or state", BUSY, Percent((ETCD, 10), "puts | {}")),
+    ("puts of `extensions/kv`, in % of a server with three synced files and no protocol or state", BUSY, Percent((ETCD, 10), "puts | {}")),
     ("p50 of a synced write, relative to one sync of the disk", ONE, Cells((DURABLE, 6), "{}")),
     ("synced writes, in % of the same data path without a protocol", LOADED, Cells((DURABLE, 8), "{}")),
     ("p99 of a synced write, relative to its p50", LOADED, Ratio((DURABLE, 4), "{}", (DURABLE, 3), "{}")),
     ("p50 of a linearizable read, relative to a loopback round trip", ONE, Ratio((READS, 4), "idle | {}", (LIMITS, 2), "loopback round trip, 64 bytes")),
     ("commands per second in memory, 64 in each call", FEW, Cells((MEMORY, 3), "64 at once | {}")),
-    ("p50 of a write if the leader's disk takes 5 ms more per sync, relative to the usual one", FEW,
+    ("p50 of a write if the leader's disk takes 5 ms more per sync, relative to the usual disk", FEW,
         Ratio((SLOW_DISK, 4), "leader's disk slow, applied once durable | {}", (SLOW_DISK, 4), "usual, applied once durable | {}")),
-    ("the same with `apply_ahead_bytes_max`", FEW,
+    ("p50 of a write with that slow disk and `apply_ahead_bytes_max`, relative to the usual disk", FEW,
         Ratio((SLOW_DISK, 4), "leader's disk slow, applied ahead | {}", (SLOW_DISK, 4), "usual, applied ahead | {}")),
     ("a disk hangs for 500 ms: elections", DISKS, Cells((STALL, 4), "{}, applied once durable")),
     ("ms until half of the write rate is back", DISKS, Cells((STALL, 5), "{}, applied once durable")),
@@ -193,7 +193,7 @@ pub(super) fn render(directory: &Path) -> Result<String> {
         }
     }
     lines.push(
-        "\nIn the shape of openraft's own benchmark with its 16 workers, writes per second (p50):\n"
+        "\nIn the setup of openraft's own benchmark with its 16 workers, writes per second (p50):\n"
             .to_owned(),
     );
     for row in read(directory, WORKERS)?.rows() {

@@ -1,4 +1,4 @@
-//! Counts allocations: `cargo run --release --bin allocations`. A binary of its own, because counting costs time.
+//! Counts allocations: `cargo run --release --bin allocations`. This is a separate binary, because counting distorts timing.
 
 use std::alloc::System;
 use std::num::NonZeroUsize;
@@ -14,7 +14,7 @@ static COUNTING: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// Prints the allocations per command of each engine.
 #[derive(Parser)]
 struct Options {
-    /// Commands of each measurement.
+    /// Number of commands in each measurement.
     #[arg(long, default_value = "65536")]
     commands: NonZeroUsize,
 }

@@ -1,5 +1,5 @@
-//! What clients, channels and tasks cost alone: a leader that passes commands on to two followers and answers once one
-//! of them has them. No protocol, no log, no state machine: a system with these cannot be much faster in this harness.
+//! An upper bound for the throughput in this harness: only clients, channels and tasks, without a protocol, a log or a state machine.
+//! A leader task forwards commands to 2 follower tasks, and responds after the first acknowledgement.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::Cluster;
 use crate::Failure;
 
-/// So many copies of a command, and the channel for their answers.
+/// A request to write `count` copies of a command, with the channel for its response.
 struct Request {
     command: Bytes,
     count: usize,
@@ -18,20 +18,21 @@ struct Request {
 
 type Frame = Arc<[Bytes]>;
 
-/// Three tasks.
+/// The handle of a leader task and its 2 follower tasks.
 #[derive(Clone)]
 pub struct Tasks(mpsc::UnboundedSender<Request>);
 
-/// Requests taken in at once.
-const INTAKE_MAX: usize = 4096;
+/// Maximum number of requests in one batch.
+const BATCH_MAX: usize = 4096;
 
+/// Runs the leader: sends each batch of requests to both followers, and responds after the first acknowledgement.
 async fn lead(
-    mut intake: mpsc::UnboundedReceiver<Request>,
+    mut incoming: mpsc::UnboundedReceiver<Request>,
     mut acks: mpsc::UnboundedReceiver<u64>,
     followers: [mpsc::UnboundedSender<Frame>; 2],
 ) {
     let (mut requests, mut waiting, mut sent) = (Vec::new(), Vec::new(), 0);
-    while intake.recv_many(&mut requests, INTAKE_MAX).await > 0 {
+    while incoming.recv_many(&mut requests, BATCH_MAX).await > 0 {
         let mut commands = Vec::new();
         for Request { command, count, done } in requests.drain(..) {
             commands.extend(std::iter::repeat_n(command, count));
@@ -39,7 +40,7 @@ async fn lead(
         }
         let frame = Frame::from(commands);
         sent += 1;
-        // A follower goes only after this task.
+        // A send cannot fail, because the followers outlive this task.
         followers.iter().for_each(|follower| drop(follower.send(frame.clone())));
         while acks.recv().await.is_some_and(|ack| ack < sent) {}
         for done in waiting.drain(..) {
@@ -51,15 +52,15 @@ async fn lead(
 
 impl Tasks {
     async fn ask(&self, command: Bytes, count: usize) -> Result<(), Failure> {
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.0.send(Request { command, count, done }).map_err(|_| "the leader is gone")?;
-        Ok(answer.await?)
+        Ok(response.await?)
     }
 }
 
 impl Cluster for Tasks {
     async fn start(_log_entries_max: usize) -> Result<Self, Failure> {
-        let (requests, intake) = mpsc::unbounded_channel();
+        let (requests, incoming) = mpsc::unbounded_channel();
         let (acknowledge, acks) = mpsc::unbounded_channel();
         let followers = [(); 2].map(|()| {
             let (frames, mut queue) = mpsc::unbounded_channel::<Frame>();
@@ -75,7 +76,7 @@ impl Cluster for Tasks {
             });
             frames
         });
-        tokio::spawn(lead(intake, acks, followers));
+        tokio::spawn(lead(incoming, acks, followers));
         Ok(Self(requests))
     }
 

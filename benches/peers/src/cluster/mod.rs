@@ -1,4 +1,4 @@
-//! Three nodes in one process, in memory: clients write at the leader.
+//! Compares the write throughput of clusters of 3 in-memory nodes in one process. Clients write to the leader.
 
 pub mod bare;
 mod openraft;
@@ -22,69 +22,70 @@ use crate::load::{Outcome, closed_loop};
 use crate::median::median;
 use crate::rounds::{Rounds, rate};
 
-/// A cluster to measure: a handle on the leader that keeps all three nodes alive.
+/// A cluster under test: a handle of the leader that keeps all 3 nodes alive.
 pub trait Cluster: Clone + Send + Sync + 'static {
-    /// Starts three nodes on the current runtime, whose logs keep so many commands, and waits for the first write.
+    /// Starts 3 nodes on the current runtime, and waits for the first write. Each log retains `log_entries_max` commands.
     fn start(log_entries_max: usize) -> impl Future<Output = Result<Self, Failure>>;
-    /// Writes one command, and waits for the answer of the state machine.
+    /// Writes one command, and waits for the state machine's response.
     fn write(&self, command: Bytes) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Hands over so many commands at once, the way that suits it best, and waits for all answers.
+    /// Writes `count` copies of a command with the system's best batching API, and waits for all responses.
     fn write_many(&self, command: Bytes, count: usize) -> impl Future<Output = Result<(), Failure>> + Send;
-    /// Stops the nodes, once all three have applied everything: one that was left behind would have spared the others work.
+    /// Stops the nodes after all 3 have applied everything. A system must not gain throughput by leaving a follower behind.
     fn stop(self) -> impl Future<Output = Result<(), Failure>>;
 }
 
-/// What is measured, and for how long.
+/// The parameters of a comparison.
 #[derive(Clone, Copy)]
 pub struct Plan {
     pub rounds: usize,
     pub time: Duration,
     pub payload: usize,
-    pub place: Place,
+    pub threading: Threading,
 }
 
-/// Where nodes and clients run.
+/// The assignment of nodes and clients to threads.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Place {
-    /// All on one thread.
-    Together,
-    /// Clients on a thread of their own, nodes on another.
-    Apart,
-    /// As in openraft's own benchmark: clients on a thread of their own, nodes on a runtime of so many workers.
+pub enum Threading {
+    /// Nodes and clients share one thread.
+    SharedThread,
+    /// The clients run on one thread, and the nodes on another.
+    SeparateThreads,
+    /// The setup of openraft's own benchmark: the clients run on one thread, and the nodes on a runtime with this number of workers.
     LikeOpenraft(usize),
 }
 
-impl Place {
+impl Threading {
+    /// Builds the runtime for the nodes.
     fn nodes(self) -> Result<Runtime, Failure> {
         match self {
-            Self::Together | Self::Apart => one_thread(),
+            Self::SharedThread | Self::SeparateThreads => one_thread(),
             Self::LikeOpenraft(workers) => {
                 Ok(Builder::new_multi_thread().worker_threads(workers).enable_all().build()?)
             }
         }
     }
 
-    /// How many commands each system's log keeps. On one thread no follower falls behind, and more would only push each other out of
-    /// the processor's cache; on several, a follower may have to catch up.
+    /// Returns the number of commands that each system's log retains. On one thread no follower lags, and a longer log only causes CPU cache
+    /// misses. On several threads, a follower may need older entries to catch up.
     fn log_entries_max(self) -> usize {
         match self {
-            Self::Together | Self::Apart => 16_384,
+            Self::SharedThread | Self::SeparateThreads => 16_384,
             Self::LikeOpenraft(_) => 262_144,
         }
     }
 
-    /// The row of batches: so many clients, each of which hands over so many commands at once.
+    /// Returns the number of clients and the commands per call for the row that measures batches.
     fn batches(self) -> (usize, usize) {
         match self {
-            Self::Together | Self::Apart => (64, 64),
+            Self::SharedThread | Self::SeparateThreads => (64, 64),
             Self::LikeOpenraft(_) => (4096, 4),
         }
     }
 
     fn name(self) -> String {
         match self {
-            Self::Together => "one current-thread runtime".to_owned(),
-            Self::Apart => "clients on a runtime of their own".to_owned(),
+            Self::SharedThread => "one current-thread runtime".to_owned(),
+            Self::SeparateThreads => "clients on a runtime of their own".to_owned(),
             Self::LikeOpenraft(workers) => format!("clients on one thread, nodes on a runtime of {workers}"),
         }
     }
@@ -94,15 +95,15 @@ fn one_thread() -> Result<Runtime, Failure> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
-/// The error for a node that needs trimmed entries. It ends the run.
-const FORGOTTEN: &str = "a node is further behind than the log reaches back";
-/// A node that has not applied everything so long after the last write was left behind.
-const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// The error message for a read of compacted entries. The error ends the run.
+const ENTRIES_COMPACTED: &str = "a lagging node needs entries that were compacted";
+/// Maximum time after the last write until every node has applied all entries.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One request in so many is timed.
+/// The sampling interval for latency: each client times 1 request in 8.
 const TIMED: usize = 8;
 
-/// One measurement. `batch` commands are handed over at once.
+/// Starts a cluster, measures closed-loop writes with `batch` commands per call, and stops the cluster.
 fn measure<C: Cluster>(plan: Plan, clients: usize, batch: usize) -> Result<Outcome, Failure> {
     let command = Bytes::from(vec![7; plan.payload]);
     let drive = move |cluster: C| {
@@ -118,8 +119,8 @@ fn measure<C: Cluster>(plan: Plan, clients: usize, batch: usize) -> Result<Outco
             }
         })
     };
-    let log_entries_max = plan.place.log_entries_max();
-    if plan.place == Place::Together {
+    let log_entries_max = plan.threading.log_entries_max();
+    if plan.threading == Threading::SharedThread {
         return one_thread()?.block_on(async {
             let cluster = C::start(log_entries_max).await?;
             let outcome = drive(cluster.clone()).await?;
@@ -130,7 +131,7 @@ fn measure<C: Cluster>(plan: Plan, clients: usize, batch: usize) -> Result<Outco
     let (started, handle) = mpsc::channel();
     let (stop, stopped) = oneshot::channel::<()>();
     let nodes = thread::spawn(move || -> Result<(), Failure> {
-        plan.place.nodes()?.block_on(async {
+        plan.threading.nodes()?.block_on(async {
             let cluster = C::start(log_entries_max).await?;
             started.send(cluster.clone())?;
             let _ = stopped.await;
@@ -155,13 +156,13 @@ const CONTESTANTS: [(&str, Measure); 5] = [
     ("tasks without a protocol", measure::<bare::Tasks>),
 ];
 
-/// Prints the table: a row per number of clients, one for batches, and the ratios.
+/// Prints the throughput of each system and the ratios, with a row for each number of clients and a row for batches.
 pub fn table(plan: Plan, clients: &[usize]) -> Result<(), Failure> {
     let names = CONTESTANTS.map(|(name, _)| name);
     println!(
         "\nWrites per second: three nodes in one process, in memory, {} bytes, {}; median of {} rounds of {:?}\n",
         plan.payload,
-        plan.place.name(),
+        plan.threading.name(),
         plan.rounds,
         plan.time
     );
@@ -185,6 +186,6 @@ pub fn table(plan: Plan, clients: &[usize]) -> Result<(), Failure> {
         Ok(())
     };
     clients.iter().try_for_each(|clients| row(clients.to_string(), *clients, 1))?;
-    let (clients, batch) = plan.place.batches();
+    let (clients, batch) = plan.threading.batches();
     row(format!("{clients}, each {batch} commands at once"), clients, batch)
 }

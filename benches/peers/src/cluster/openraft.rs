@@ -1,4 +1,4 @@
-//! What openraft needs around it, whichever its version.
+//! The parts of the openraft harness that versions 0.9 and 0.10 share.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Debug, Display};
@@ -6,7 +6,7 @@ use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 
-/// A command: bytes that are shared, not copied.
+/// A command with a reference-counted payload.
 #[derive(Clone)]
 pub struct Command(pub Bytes);
 
@@ -22,7 +22,7 @@ impl Display for Command {
     }
 }
 
-/// Entries in memory, at most `max`: the oldest are dropped.
+/// An in-memory log that retains the newest `max` entries.
 pub(super) struct Entries<E> {
     first: u64,
     entries: VecDeque<E>,
@@ -34,11 +34,11 @@ impl<E: Clone> Entries<E> {
         Self { first: 0, entries: VecDeque::new(), max }
     }
 
-    fn place(&self, index: u64) -> usize {
+    fn position(&self, index: u64) -> usize {
         (index.saturating_sub(self.first) as usize).min(self.entries.len())
     }
 
-    /// `None` if the first of them is gone.
+    /// Returns the entries in `range`, or `None` if the first entry of the range was dropped.
     pub(super) fn read(&self, range: impl RangeBounds<u64>) -> Option<Vec<E>> {
         let begin = match range.start_bound() {
             Bound::Included(index) => *index,
@@ -46,12 +46,12 @@ impl<E: Clone> Entries<E> {
             Bound::Unbounded => self.first,
         };
         let end = match range.end_bound() {
-            Bound::Included(index) => self.place(*index + 1),
-            Bound::Excluded(index) => self.place(*index),
+            Bound::Included(index) => self.position(*index + 1),
+            Bound::Excluded(index) => self.position(*index),
             Bound::Unbounded => self.entries.len(),
         };
-        let place = self.place(begin);
-        (begin >= self.first).then(|| self.entries.range(place..end.max(place)).cloned().collect())
+        let position = self.position(begin);
+        (begin >= self.first).then(|| self.entries.range(position..end.max(position)).cloned().collect())
     }
 
     pub(super) fn last(&self) -> Option<&E> {
@@ -65,23 +65,23 @@ impl<E: Clone> Entries<E> {
         self.first += old as u64;
     }
 
-    /// Removes this one and all behind it.
+    /// Removes the entry at index `from` and all later entries.
     pub(super) fn truncate(&mut self, from: u64) {
         self.entries.truncate(from.saturating_sub(self.first) as usize);
     }
 
-    /// Lets go of all up to this one.
+    /// Removes all entries up to and including index `upto`.
     pub(super) fn purge(&mut self, upto: u64) {
-        self.entries.drain(..self.place(upto + 1));
+        self.entries.drain(..self.position(upto + 1));
         self.first = self.first.max(upto + 1);
     }
 }
 
-/// The log of a node, the nodes' network, and the cluster: it starts three nodes, writes at the one that leads, and stops them.
-/// Their types are those of the module that says this; so is how it hands over many commands.
+/// Defines the log, the network and the `Cluster` implementation for one version of openraft. The calling module provides the type aliases,
+/// and passes its method `write_many`.
 macro_rules! cluster_of_openraft {
     ($write_many:item) => {
-        struct Kept {
+        struct LogData {
             vote: Option<Vote>,
             purged: Option<LogId>,
             entries: Entries<Entry>,
@@ -89,32 +89,32 @@ macro_rules! cluster_of_openraft {
 
         /// The log of one node.
         #[derive(Clone)]
-        struct Log(Arc<Mutex<Kept>>);
+        struct Log(Arc<Mutex<LogData>>);
 
         impl Log {
             fn new(entries_max: usize) -> Self {
                 let entries = Entries::new(entries_max);
-                Self(Arc::new(Mutex::new(Kept { vote: None, purged: None, entries })))
+                Self(Arc::new(Mutex::new(LogData { vote: None, purged: None, entries })))
             }
 
-            fn with<T>(&self, what: impl FnOnce(&mut Kept) -> T) -> T {
+            fn with<T>(&self, what: impl FnOnce(&mut LogData) -> T) -> T {
                 what(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
             }
         }
 
-        /// All nodes, by id; filled in once all are started.
-        type Directory = Arc<OnceLock<BTreeMap<u64, Node>>>;
+        /// All nodes by id. The map is set after all nodes have started.
+        type NodeMap = Arc<OnceLock<BTreeMap<u64, Node>>>;
 
-        /// Makes [`Link`]s.
-        struct Calls(Directory);
+        /// The factory of [`Link`]s.
+        struct LinkFactory(NodeMap);
 
-        /// Calls the other node as a function.
+        /// A connection to another node, which sends each RPC as a direct function call.
         struct Link {
             target: u64,
-            nodes: Directory,
+            nodes: NodeMap,
         }
 
-        impl RaftNetworkFactory<Types> for Calls {
+        impl RaftNetworkFactory<Types> for LinkFactory {
             type Network = Link;
 
             async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Link {
@@ -122,7 +122,7 @@ macro_rules! cluster_of_openraft {
             }
         }
 
-        /// Three nodes, and the handle of the one that leads.
+        /// A cluster of 3 openraft nodes, with a handle of the leader.
         #[derive(Clone)]
         pub struct Nodes {
             all: Arc<BTreeMap<u64, Node>>,
@@ -140,22 +140,22 @@ macro_rules! cluster_of_openraft {
                     ..Config::default()
                 };
                 let config = Arc::new(config.validate()?);
-                let directory = Directory::default();
+                let node_map = NodeMap::default();
                 let mut all = BTreeMap::new();
                 for id in 1..=3 {
-                    let calls = Calls(directory.clone());
+                    let network = LinkFactory(node_map.clone());
                     let (log, machine) = (Log::new(log_entries_max), Sink::default());
-                    all.insert(id, Raft::new(id, config.clone(), calls, log, machine).await?);
+                    all.insert(id, Raft::new(id, config.clone(), network, log, machine).await?);
                 }
-                directory.set(all.clone()).map_err(|_| "set once")?;
+                node_map.set(all.clone()).map_err(|_| "the node map was already set")?;
                 let members: BTreeMap<u64, BasicNode> =
                     (1..=3).map(|id| (id, BasicNode::default())).collect();
                 all[&1].initialize(members).await?;
                 all[&1].wait(None).metrics(|metrics| metrics.current_leader.is_some(), "a leader").await?;
-                let leader = all[&1].current_leader().await.ok_or("there is a leader")?;
+                let leader = all[&1].current_leader().await.ok_or("no leader was elected")?;
                 let nodes = Self { leader: all[&leader].clone(), all: Arc::new(all) };
-                // On several threads, version 0.10 names its leader before that one takes writes.
-                let deadline = std::time::Instant::now() + CATCH_UP_MAX;
+                // On several threads, version 0.10 reports a leader before that leader accepts writes.
+                let deadline = std::time::Instant::now() + CATCH_UP_TIMEOUT;
                 while let Err(error) = nodes.write(Bytes::from_static(b"first")).await {
                     if std::time::Instant::now() > deadline {
                         return Err(error);
@@ -174,7 +174,7 @@ macro_rules! cluster_of_openraft {
             async fn stop(self) -> Result<(), Failure> {
                 let last = Some(self.leader.client_write(Command(Bytes::new())).await?.log_id);
                 for node in self.all.values() {
-                    node.wait(Some(CATCH_UP_MAX))
+                    node.wait(Some(CATCH_UP_TIMEOUT))
                         .metrics(|metrics| metrics.last_applied >= last, "all writes")
                         .await?;
                 }

@@ -1,4 +1,4 @@
-//! openraft 0.9 with the least around it: a log in a deque, a state machine that counts, function calls for a network.
+//! A minimal cluster of openraft 0.9: a log in a deque, a state machine that counts commands, and function calls as the network.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -23,11 +23,11 @@ use openraft09::{
 };
 
 use super::openraft::{Command, Entries, cluster_of_openraft};
-use super::{CATCH_UP_MAX, Cluster, FORGOTTEN};
+use super::{CATCH_UP_TIMEOUT, Cluster, ENTRIES_COMPACTED};
 use crate::Failure;
 
 openraft09::declare_raft_types!(
-    /// The types of this cluster.
+    /// The openraft type configuration of this cluster.
     pub Types:
         D = Command,
         R = (),
@@ -47,7 +47,7 @@ impl RaftLogReader<Types> for Log {
         range: R,
     ) -> Io<Vec<Entry>> {
         self.with(|log| log.entries.read(range))
-            .ok_or_else(|| StorageIOError::read_logs(&std::io::Error::other(FORGOTTEN)).into())
+            .ok_or_else(|| StorageIOError::read_logs(&std::io::Error::other(ENTRIES_COMPACTED)).into())
     }
 }
 
@@ -98,7 +98,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// Counts commands, and keeps none.
+/// A state machine that counts commands and discards them.
 #[derive(Clone, Default)]
 struct Sink {
     count: u64,
@@ -128,7 +128,7 @@ impl RaftStateMachine<Types> for Sink {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for entry in entries {
             self.applied = Some(entry.log_id);
             match entry.payload {
@@ -136,9 +136,9 @@ impl RaftStateMachine<Types> for Sink {
                 EntryPayload::Membership(it) => self.membership = StoredMembership::new(self.applied, it),
                 EntryPayload::Blank => {}
             }
-            answers.push(());
+            responses.push(());
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -203,12 +203,12 @@ impl RaftNetwork<Types> for Link {
 
 cluster_of_openraft! {
     async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Failure> {
-        let mut answers = Vec::with_capacity(count);
+        let mut responses = Vec::with_capacity(count);
         for _ in 0..count {
-            answers.push(self.leader.client_write_ff(Command(command.clone())).await?);
+            responses.push(self.leader.client_write_ff(Command(command.clone())).await?);
         }
-        for answer in answers {
-            answer.await?.map_err(|error: ClientWriteError<u64, BasicNode>| error.to_string())?;
+        for response in responses {
+            response.await?.map_err(|error: ClientWriteError<u64, BasicNode>| error.to_string())?;
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! openraft 0.10 with the least around it: a log in a deque, a state machine that counts, function calls for a network,
-//! appends as one pipelined stream.
+//! A minimal cluster of openraft 0.10: a log in a deque, a state machine that counts commands, and function calls as the network.
+//! Appends use one pipelined stream.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -24,11 +24,11 @@ use openraft10::{
 };
 
 use super::openraft::{Command, Entries, cluster_of_openraft};
-use super::{CATCH_UP_MAX, Cluster, FORGOTTEN};
+use super::{CATCH_UP_TIMEOUT, Cluster, ENTRIES_COMPACTED};
 use crate::Failure;
 
 openraft10::declare_raft_types!(
-    /// The types of this cluster.
+    /// The openraft type configuration of this cluster.
     pub Types:
         D = Command,
         R = (),
@@ -45,7 +45,7 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        self.with(|log| log.entries.read(range)).ok_or_else(|| io::Error::other(FORGOTTEN))
+        self.with(|log| log.entries.read(range)).ok_or_else(|| io::Error::other(ENTRIES_COMPACTED))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -96,7 +96,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// Counts commands, and keeps none.
+/// A state machine that counts commands and discards them.
 #[derive(Clone, Default)]
 pub struct Sink {
     count: u64,
@@ -190,9 +190,9 @@ impl RaftNetworkV2<Types> for Link {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let answers = self.node()?.stream_append(input);
-            let answers = answers.map(|answer| answer.map_err(|error| unreachable(&error)));
-            Ok(Box::pin(answers) as BoxStream<'s, _>)
+            let responses = self.node()?.stream_append(input);
+            let responses = responses.map(|response| response.map_err(|error| unreachable(&error)));
+            Ok(Box::pin(responses) as BoxStream<'s, _>)
         })
     }
 
@@ -214,9 +214,9 @@ impl RaftNetworkV2<Types> for Link {
 cluster_of_openraft! {
     async fn write_many(&self, command: Bytes, count: usize) -> Result<(), Failure> {
         let commands = std::iter::repeat_n(Command(command), count);
-        let mut answers = self.leader.client_write_many(commands, WriteOption::default()).await?;
-        while let Some(answer) = answers.try_next().await? {
-            answer?;
+        let mut responses = self.leader.client_write_many(commands, WriteOption::default()).await?;
+        while let Some(response) = responses.try_next().await? {
+            response?;
         }
         Ok(())
     }

@@ -1,18 +1,18 @@
-//! quorate, on either engine: `local` nodes with the defaults, but for the length of the log.
+//! A cluster of in-process quorate nodes. The configuration is the default, except for the length of the log.
 
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use quorate::engine::Engine;
 use quorate::machine::Raw;
-use quorate::{CompactionPolicy, Node, Options, ReadLevel, local};
+use quorate::{Node, NodeConfig, ReadLevel, local};
 use tokio::time::timeout;
 
-use super::{CATCH_UP_MAX, Cluster};
+use super::{CATCH_UP_TIMEOUT, Cluster};
 use crate::Failure;
 use crate::sink::Sink;
 
-/// Three nodes on this engine, and which of them leads.
+/// A cluster of 3 nodes with the engine `E`, and the position of the leader.
 #[derive(Clone)]
 pub struct Nodes<E> {
     all: [Node<Sink>; 3],
@@ -23,15 +23,16 @@ pub struct Nodes<E> {
 impl<E: Engine + Sync> Cluster for Nodes<E> {
     async fn start(log_entries_max: usize) -> Result<Self, Failure> {
         let log_bytes = 256 * log_entries_max;
-        let compaction = CompactionPolicy {
-            snapshot_every_bytes: log_bytes as u64,
-            keep_bytes: log_bytes as u64 / 4,
-            ..CompactionPolicy::default()
-        };
-        let options = Options { cache_bytes_max: log_bytes, compaction, ..Options::default() };
-        let all = local::cluster_with::<E, _, 3>(Sink::default, &options)?;
+        let config = NodeConfig::default()
+            .cache_bytes_max(log_bytes)
+            .snapshot_every_bytes(log_bytes as u64)
+            .keep_bytes(log_bytes as u64 / 4);
+        let all = local::cluster_with_config::<E, _, 3>(Sink::default, &config)?;
         let leader = all[0].wait_for_leader().await?;
-        let leader = all.iter().position(|node| node.id() == leader).ok_or("the leader is one of them")?;
+        let leader = all
+            .iter()
+            .position(|node| node.id() == leader)
+            .ok_or("the leader is not a node of the cluster")?;
         all[leader].propose(Raw(Bytes::from_static(b"first"))).await?;
         Ok(Self { all, leader, engine: PhantomData })
     }
@@ -48,7 +49,7 @@ impl<E: Engine + Sync> Cluster for Nodes<E> {
     async fn stop(self) -> Result<(), Failure> {
         let (last, _) = self.all[self.leader].propose_indexed(Raw(Bytes::new())).await?;
         for node in &self.all {
-            timeout(CATCH_UP_MAX, node.read_at(ReadLevel::AtLeast(last), |_| ())).await??;
+            timeout(CATCH_UP_TIMEOUT, node.read_at(ReadLevel::AtLeast(last), |_| ())).await??;
         }
         for node in self.all {
             node.shutdown().await;

@@ -1,4 +1,4 @@
-//! Engines bare: three nodes in one thread, messages in a queue, logs in memory, nothing between them.
+//! Compares protocol cores without a runtime: 3 nodes in one thread, with a message queue and in-memory logs.
 
 pub mod omni;
 pub mod ours;
@@ -13,25 +13,25 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::Failure;
 use crate::rounds::{Rounds, rate};
 
-/// Three engines and what carries their messages.
+/// A cluster of 3 engines, with the queue that delivers their messages.
 pub trait Trio: Sized {
-    /// Three nodes, one of which leads, and which will be handed this command, so many at a time.
+    /// Starts 3 nodes and elects a leader. Each round will propose `command`, `in_flight` times.
     fn start(in_flight: usize, command: &Bytes) -> Result<Self, Failure>;
-    /// Hands the leader the command so many times, and lets all three run until nothing is left to do.
+    /// Proposes the command `count` times at the leader, and delivers messages until none is left.
     fn round(&mut self, count: usize) -> Result<(), Failure>;
-    /// Lets go what is applied, as a service does that takes snapshots.
+    /// Drops the applied entries, as a service with snapshots does.
     fn compact(&mut self) -> Result<(), Failure>;
-    /// So many commands are committed, as the leader sees it.
+    /// Returns the number of commands that the leader has committed.
     fn committed(&self) -> u64;
 }
 
-/// Processor time of this thread.
+/// Returns the CPU time of this thread.
 fn thread_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// Commands committed per second of processor time.
+/// Returns the committed commands per second of CPU time.
 fn measure<T: Trio>(in_flight: usize, time: Duration) -> Result<f64, Failure> {
     let command = Bytes::from(vec![7; PAYLOAD]);
     let mut trio = T::start(in_flight, &command)?;
@@ -58,11 +58,11 @@ fn measure<T: Trio>(in_flight: usize, time: Duration) -> Result<f64, Failure> {
     }
 }
 
-/// How many allocations there were so far.
+/// A function that returns the number of allocations so far.
 type Count = fn() -> usize;
 
-/// Runs so many commands through, and says what `count` counted meanwhile, per command.
-fn counted<T: Trio>(in_flight: usize, commands: usize, count: Count) -> Result<f64, Failure> {
+/// Commits `commands` commands after a warm-up, and returns the allocations per command.
+fn allocations_per_command<T: Trio>(in_flight: usize, commands: usize, count: Count) -> Result<f64, Failure> {
     let command = Bytes::from(vec![7; PAYLOAD]);
     let mut trio = T::start(in_flight, &command)?;
     for _ in 0..commands.min(10_000).div_ceil(in_flight) {
@@ -81,11 +81,11 @@ const IN_FLIGHT: [usize; 3] = [1, 64, 1024];
 struct Contestant {
     name: &'static str,
     measure: fn(usize, Duration) -> Result<f64, Failure>,
-    counted: fn(usize, usize, Count) -> Result<f64, Failure>,
+    allocations_per_command: fn(usize, usize, Count) -> Result<f64, Failure>,
 }
 
 const fn contestant<T: Trio>(name: &'static str) -> Contestant {
-    Contestant { name, measure: measure::<T>, counted: counted::<T> }
+    Contestant { name, measure: measure::<T>, allocations_per_command: allocations_per_command::<T> }
 }
 
 const CONTESTANTS: [Contestant; 9] = [
@@ -105,7 +105,7 @@ const RAFT_RS: [usize; 3] = [0, 1, 2];
 const OMNIPAXOS: [usize; 2] = [3, 4];
 const OURS: [usize; 4] = [5, 6, 7, 8];
 
-/// Prints commands per second of processor time, and the ratios to the peers' best.
+/// Prints the commands per second of CPU time, and the ratios of quorate's engines to each other library's best variant.
 pub fn table(rounds: usize, time: Duration) -> Result<(), Failure> {
     println!(
         "\nCommands per second of processor time: engines bare, three nodes in one thread, in memory, {PAYLOAD} \
@@ -132,14 +132,16 @@ pub fn table(rounds: usize, time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints allocations per command, all three nodes together. `count` tells how many there were so far.
+/// Prints the allocations per command, summed over all 3 nodes.
 pub fn allocations(commands: NonZeroUsize, count: Count) -> Result<(), Failure> {
     println!("\nAllocations per command, three nodes together, {PAYLOAD} bytes\n");
     println!("| engine | 1 in flight | 64 | 1024 |\n|---|---|---|---|");
     for contestant in &CONTESTANTS {
         let cells: Result<Vec<_>, Failure> = IN_FLIGHT
             .iter()
-            .map(|in_flight| Ok(format!("{:.2}", (contestant.counted)(*in_flight, commands.get(), count)?)))
+            .map(|in_flight| {
+                Ok(format!("{:.2}", (contestant.allocations_per_command)(*in_flight, commands.get(), count)?))
+            })
             .collect();
         println!("| {} | {} |", contestant.name, cells?.join(" | "));
     }

@@ -1,4 +1,4 @@
-//! omnipaxos with its own memory storage.
+//! The adapter for omnipaxos, with its own in-memory storage.
 
 use bytes::Bytes;
 use omnipaxos::messages::Message;
@@ -8,15 +8,15 @@ use omnipaxos_storage::memory_storage::MemoryStorage;
 
 use crate::Failure;
 
-/// A command: bytes that are shared, not copied.
+/// A command with a reference-counted payload.
 #[derive(Clone, Debug)]
-pub struct Command(#[allow(dead_code, reason = "it only has to be carried")] Bytes);
+pub struct Command(#[allow(dead_code, reason = "the payload is replicated but never read")] Bytes);
 
 impl Entry for Command {
     type Snapshot = NoSnapshot;
 }
 
-/// Three nodes. With `BATCHED`, as many commands as are in flight leave together.
+/// A cluster of 3 omnipaxos nodes. If `BATCHED` is true, the batch size is the number of commands in flight.
 pub struct Trio<const BATCHED: bool> {
     nodes: Vec<OmniPaxos<Command, MemoryStorage<Command>>>,
     messages: Vec<Message<Command>>,
@@ -41,7 +41,7 @@ impl<const BATCHED: bool> super::Trio for Trio<BATCHED> {
         let mut trio = Self { nodes, messages: Vec::new(), leader: 0, command: Command(command.clone()) };
         for _ in 0..1000 {
             trio.nodes.iter_mut().for_each(OmniPaxos::tick);
-            trio.settle();
+            trio.deliver_all();
             if let Some((leader, true)) = trio.nodes[0].get_current_leader() {
                 trio.leader = leader as usize - 1;
                 return Ok(trio);
@@ -55,13 +55,13 @@ impl<const BATCHED: bool> super::Trio for Trio<BATCHED> {
             let appended = self.nodes[self.leader].append(self.command.clone());
             appended.map_err(|error| format!("{error:?}"))?;
         }
-        self.settle();
+        self.deliver_all();
         Ok(())
     }
 
     fn compact(&mut self) -> Result<(), Failure> {
         self.nodes[self.leader].trim(None).map_err(|error| format!("{error:?}"))?;
-        self.settle();
+        self.deliver_all();
         Ok(())
     }
 
@@ -71,7 +71,7 @@ impl<const BATCHED: bool> super::Trio for Trio<BATCHED> {
 }
 
 impl<const BATCHED: bool> Trio<BATCHED> {
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         let mut messages = std::mem::take(&mut self.messages);
         loop {
             self.nodes.iter_mut().for_each(|node| node.take_outgoing_messages(&mut messages));

@@ -1,4 +1,4 @@
-//! Engines of quorate.
+//! The adapter for quorate's engines.
 
 use bytes::Bytes;
 use consensus_api::Engine;
@@ -10,7 +10,7 @@ mod trio;
 
 pub use trio::Trio;
 
-impl<E: Engine, const WHOLE: bool> super::Trio for Trio<E, WHOLE> {
+impl<E: Engine, const BATCHED: bool> super::Trio for Trio<E, BATCHED> {
     fn start(_in_flight: usize, command: &Bytes) -> Result<Self, Failure> {
         Self::start(command)
     }

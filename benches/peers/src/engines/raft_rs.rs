@@ -1,4 +1,4 @@
-//! raft-rs, three ways to hand it commands.
+//! The adapter for raft-rs, with 3 modes of proposing commands.
 
 use std::collections::VecDeque;
 
@@ -10,14 +10,14 @@ use slog::{Discard, Logger, o};
 
 use crate::Failure;
 
-/// Every command is proposed and replicated by itself.
+/// The mode in which every command is proposed and replicated separately.
 pub const PROPOSE: u8 = 0;
-/// As before, but appends that queue are joined.
+/// The mode in which every command is proposed separately, and `batch_append` merges queued appends.
 pub const BATCH_APPEND: u8 = 1;
-/// All commands come in one message.
+/// The mode in which all commands of a round are proposed in one message.
 pub const ONE_MESSAGE: u8 = 2;
 
-/// Three nodes.
+/// A cluster of 3 raft-rs nodes. `MODE` is [`PROPOSE`], [`BATCH_APPEND`] or [`ONE_MESSAGE`].
 pub struct Trio<const MODE: u8> {
     nodes: Vec<RawNode<MemStorage>>,
     messages: VecDeque<Message>,
@@ -36,7 +36,7 @@ impl<const MODE: u8> super::Trio for Trio<MODE> {
                 max_size_per_msg: 1 << 20,
                 max_inflight_msgs: 4096,
                 batch_append: MODE != PROPOSE,
-                // The commit index goes with the next entries, as ours does.
+                // Piggyback the commit index on the next entries, as quorate does.
                 skip_bcast_commit: true,
                 ..Config::default()
             };
@@ -47,7 +47,7 @@ impl<const MODE: u8> super::Trio for Trio<MODE> {
         let command = command.clone();
         let mut trio = Self { nodes: nodes?, messages: VecDeque::new(), leader: 0, committed: 0, command };
         trio.nodes[0].campaign()?;
-        trio.settle()?;
+        trio.deliver_all()?;
         if trio.nodes[0].raft.state != StateRole::Leader {
             return Err("node 1 should lead".into());
         }
@@ -63,7 +63,7 @@ impl<const MODE: u8> super::Trio for Trio<MODE> {
             message.set_entries((0..each).map(|_| entry()).collect::<Vec<_>>().into());
             self.nodes[self.leader].raft.step(message)?;
         }
-        self.settle()
+        self.deliver_all()
     }
 
     fn compact(&mut self) -> Result<(), Failure> {
@@ -80,7 +80,7 @@ impl<const MODE: u8> super::Trio for Trio<MODE> {
 }
 
 impl<const MODE: u8> Trio<MODE> {
-    fn settle(&mut self) -> Result<(), Failure> {
+    fn deliver_all(&mut self) -> Result<(), Failure> {
         loop {
             let mut quiet = true;
             for node in 0..3 {
@@ -99,6 +99,7 @@ impl<const MODE: u8> Trio<MODE> {
         }
     }
 
+    /// Handles one `Ready` of the node at position `at`: persists its entries, queues its messages, and counts its committed commands.
     fn ready(&mut self, at: usize) -> Result<(), Failure> {
         let node = &mut self.nodes[at];
         let mut ready = node.ready();

@@ -1,6 +1,7 @@
-//! What becomes of acknowledged entries when a closed log is damaged: a bit flips, a sector turns to zeros, the file is
-//! cut, anywhere from the first entry to the last of each of its segments. A log may refuse to open, or come back with
-//! everything; it must not come back with less, or with something else, without an error.
+//! Checks whether a log silently loses or alters acknowledged entries when its files are damaged while it is closed.
+//!
+//! A trial flips a bit, zeroes a sector or truncates the file, between the first and the last entry of a segment. A correct log either
+//! refuses to open or returns all entries unchanged.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -12,45 +13,49 @@ use bytes::Bytes;
 use super::{Log, Open, okaywal, ours, payload, raft_engine};
 use crate::Failure;
 
-/// Acknowledged entries, each synced by itself: three segments of a log, where it has such.
+/// Number of acknowledged entries, each synced separately. They fill 3 segments in the logs that are opened with small segments.
 const ENTRIES: u64 = 96;
 const SECTOR: u64 = 512;
 
+/// A kind of damage to a file.
 #[derive(Clone, Copy)]
 enum Damage {
-    Bit,
-    Sector,
-    Cut,
+    BitFlip,
+    ZeroedSector,
+    Truncation,
 }
 
 impl Damage {
-    const ALL: [(Self, &'static str); 3] =
-        [(Self::Bit, "a bit flipped"), (Self::Sector, "a sector zeroed"), (Self::Cut, "the file cut")];
+    const ALL: [(Self, &'static str); 3] = [
+        (Self::BitFlip, "a bit flipped"),
+        (Self::ZeroedSector, "a sector zeroed"),
+        (Self::Truncation, "the file truncated"),
+    ];
 
-    fn inflict(self, path: &Path, place: u64) -> Result<(), Failure> {
+    fn inject(self, path: &Path, offset: u64) -> Result<(), Failure> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         match self {
-            Self::Bit => {
+            Self::BitFlip => {
                 let mut byte = [0];
-                file.read_exact_at(&mut byte, place)?;
-                file.write_all_at(&[byte[0] ^ (1 << (place % 8))], place)?;
+                file.read_exact_at(&mut byte, offset)?;
+                file.write_all_at(&[byte[0] ^ (1 << (offset % 8))], offset)?;
             }
-            Self::Sector => {
-                let begin = place / SECTOR * SECTOR;
+            Self::ZeroedSector => {
+                let begin = offset / SECTOR * SECTOR;
                 let end = (begin + SECTOR).min(file.metadata()?.len());
                 file.write_all_at(&vec![0; (end - begin) as usize], begin)?;
             }
-            Self::Cut => file.set_len(place)?,
+            Self::Truncation => file.set_len(offset)?,
         }
         Ok(())
     }
 }
 
-/// How often what came of it.
+/// The number of trials with each outcome.
 #[derive(Default)]
 struct Tally {
     trials: u64,
-    whole: u64,
+    intact: u64,
     refused: u64,
     lost: u64,
     lost_entries: u64,
@@ -69,18 +74,18 @@ impl Tally {
         self.lost_entries += missing;
         let altered = (0..ENTRIES).zip(&found).any(|(index, found)| payload(index) != *found);
         self.altered += u64::from(altered || found.len() as u64 > ENTRIES);
-        self.whole += u64::from(missing == 0 && !altered);
+        self.intact += u64::from(missing == 0 && !altered);
     }
 }
 
-/// Opens a log; a panic is a refusal too.
-fn opened<L: Log>(open: Open<L>, dir: &Path) -> Result<Vec<Bytes>, Failure> {
-    let opened = catch_unwind(AssertUnwindSafe(|| -> Result<Vec<Bytes>, Failure> {
+/// Opens a log, and returns its payloads. A panic counts as a refusal to open.
+fn try_open<L: Log>(open: Open<L>, dir: &Path) -> Result<Vec<Bytes>, Failure> {
+    let try_open = catch_unwind(AssertUnwindSafe(|| -> Result<Vec<Bytes>, Failure> {
         let (log, found) = open(dir)?;
         log.close()?;
         Ok(found)
     }));
-    opened.unwrap_or_else(|_| Err("it panicked".into()))
+    try_open.unwrap_or_else(|_| Err("the log panicked".into()))
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
@@ -97,13 +102,14 @@ fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A file that holds entries, and where in it the first of them begins and the last ends.
+/// The byte range of a file from the start of its first entry to the end of its last entry.
 struct Extent {
     name: PathBuf,
     begin: u64,
     end: u64,
 }
 
+/// Returns the extent of each file in `dir` that contains payloads.
 fn extents(dir: &Path) -> Result<Vec<Extent>, Failure> {
     let mut found = Vec::new();
     for file in fs::read_dir(dir)? {
@@ -113,8 +119,8 @@ fn extents(dir: &Path) -> Result<Vec<Extent>, Failure> {
             let wanted = payload(index);
             bytes.windows(wanted.len()).position(|found| found == wanted).map(|at| (at, at + wanted.len()))
         };
-        let places: Vec<_> = (0..ENTRIES).filter_map(find).collect();
-        let (begin, end) = (places.iter().map(|it| it.0).min(), places.iter().map(|it| it.1).max());
+        let ranges: Vec<_> = (0..ENTRIES).filter_map(find).collect();
+        let (begin, end) = (ranges.iter().map(|it| it.0).min(), ranges.iter().map(|it| it.1).max());
         if let (Some(begin), Some(end), Some(name)) = (begin, end, path.file_name()) {
             found.push(Extent { name: name.into(), begin: begin as u64, end: end as u64 });
         }
@@ -123,27 +129,27 @@ fn extents(dir: &Path) -> Result<Vec<Extent>, Failure> {
     if found.is_empty() { Err("no file holds the entries".into()) } else { Ok(found) }
 }
 
-/// What became of it, and how many files held entries.
+/// Runs all trials on one log. Returns a tally for each kind of damage, and the number of files that held entries.
 fn tallies<L: Log>(open: Open<L>, step: u64) -> Result<([Tally; 3], usize), Failure> {
-    let home = tempfile::tempdir()?;
-    let sound = home.path().join("sound");
-    fs::create_dir(&sound)?;
-    let (mut log, _) = open(&sound)?;
+    let root = tempfile::tempdir()?;
+    let original = root.path().join("sound");
+    fs::create_dir(&original)?;
+    let (mut log, _) = open(&original)?;
     for index in 0..ENTRIES {
         let batch = log.batch(&[L::body(payload(index))?])?;
         log.append(batch)?;
     }
     log.close()?;
-    let extents = extents(&sound)?;
+    let extents = extents(&original)?;
     let mut tallies = <[Tally; 3]>::default();
     for ((damage, _), tally) in Damage::ALL.iter().zip(&mut tallies) {
-        let step = if matches!(damage, Damage::Sector) { SECTOR } else { step };
+        let step = if matches!(damage, Damage::ZeroedSector) { SECTOR } else { step };
         for Extent { name, begin, end } in &extents {
-            for place in (*begin..*end).step_by(usize::try_from(step)?) {
-                let dir = home.path().join("trial");
-                copy(&sound, &dir)?;
-                damage.inflict(&dir.join(name), place)?;
-                tally.count(opened(open, &dir));
+            for offset in (*begin..*end).step_by(usize::try_from(step)?) {
+                let dir = root.path().join("trial");
+                copy(&original, &dir)?;
+                damage.inject(&dir.join(name), offset)?;
+                tally.count(try_open(open, &dir));
                 fs::remove_dir_all(&dir)?;
             }
         }
@@ -153,13 +159,13 @@ fn tallies<L: Log>(open: Open<L>, step: u64) -> Result<([Tally; 3], usize), Fail
 
 type Contestant = (&'static str, fn(u64) -> Result<([Tally; 3], usize), Failure>);
 const CONTESTANTS: [Contestant; 4] = [
-    ("raft-engine 0.4.2, as by default", |step| tallies(raft_engine::small, step)),
-    ("raft-engine 0.4.2, absolute consistency", |step| tallies(raft_engine::strict, step)),
+    ("raft-engine 0.4.2, as by default", |step| tallies(raft_engine::open_small, step)),
+    ("raft-engine 0.4.2, absolute consistency", |step| tallies(raft_engine::open_strict, step)),
     ("okaywal 0.3.1", |step| tallies(okaywal::open, step)),
-    ("quorate storage-file", |step| tallies(ours::small, step)),
+    ("quorate storage-file", |step| tallies(ours::open_small, step)),
 ];
 
-/// Prints what became of the entries, with a bit flipped or the file cut at every `step`-th byte, and every sector zeroed.
+/// Prints the outcomes for each log. The trials flip a bit and truncate at every `step`-th byte, and zero every sector.
 pub fn table(step: u64) -> Result<(), Failure> {
     std::panic::set_hook(Box::new(|_| {}));
     println!(
@@ -167,15 +173,15 @@ pub fn table(step: u64) -> Result<(), Failure> {
          each of its files (each sector; each {step}th byte), and opened again\n"
     );
     println!(
-        "| log | files | damage | trials | all there | refused | entries lost in silence: trials (entries) | altered |"
+        "| log | files | damage | trials | all there | refused | entries silently lost: trials (entries) | altered |"
     );
     println!("|---|---|---|---|---|---|---|---|");
     for (name, tallies) in CONTESTANTS {
         let (tallies, files) = tallies(step.max(1)).map_err(|error| format!("{name}: {error}"))?;
         for ((_, damage), tally) in Damage::ALL.iter().zip(tallies) {
-            let Tally { trials, whole, refused, lost, lost_entries, altered } = tally;
+            let Tally { trials, intact, refused, lost, lost_entries, altered } = tally;
             println!(
-                "| {name} | {files} | {damage} | {trials} | {whole} | {refused} | {lost} ({lost_entries}) | {altered} |"
+                "| {name} | {files} | {damage} | {trials} | {intact} | {refused} | {lost} ({lost_entries}) | {altered} |"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Durable logs: how fast one writer gets batches synced, and what a damaged file costs.
+//! Compares durable logs: the synced batches per second of one writer, and the detection of [`damage`].
 
 pub mod damage;
 pub mod okaywal;
@@ -16,32 +16,32 @@ use bytes::Bytes;
 use crate::Failure;
 use crate::rounds::Rounds;
 
-/// A log, and what is in it: the payload of every entry, in order.
+/// An opened log, with the payloads of its recovered entries in order.
 type Opened<L> = Result<(L, Vec<Bytes>), Failure>;
-/// Opens the log in a folder.
+/// A function that opens the log in a directory.
 type Open<L> = fn(&Path) -> Opened<L>;
 
-/// A log on disk.
+/// A durable log under test.
 trait Log: Sized {
-    /// What is appended at once, as it comes to such a log in a service.
+    /// The entries of one append, in the type that a service would pass to this log.
     type Batch;
-    /// A payload as its entries hold it.
+    /// Encodes a payload as the body of an entry.
     fn body(payload: Bytes) -> Result<Bytes, Failure> {
         Ok(payload)
     }
-    /// The next entries, with these bodies.
+    /// Builds the next batch, with one entry for each of `bodies`.
     fn batch(&mut self, bodies: &[Bytes]) -> Result<Self::Batch, Failure>;
     /// Appends the next batch, and returns once it is durable.
     fn append(&mut self, batch: Self::Batch) -> Result<(), Failure>;
-    /// How often it has synced, where several batches could share a sync: those that did count once.
+    /// Returns the number of syncs so far, if batches can share a sync. Batches that shared a sync are counted as one batch.
     fn syncs(&self) -> Option<u64> {
         None
     }
-    /// Closes it in good order.
+    /// Closes the log cleanly.
     fn close(self) -> Result<(), Failure>;
 }
 
-/// Bytes that do not compress, different for each index.
+/// Returns an incompressible payload that is different for each index.
 pub(crate) fn payload(index: u64) -> Bytes {
     let mut state = index.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let word = |_| {
@@ -54,31 +54,31 @@ pub(crate) fn payload(index: u64) -> Bytes {
 }
 
 pub(crate) const PAYLOAD: usize = 256;
-/// Between one log and the next.
-const REST: Duration = Duration::from_millis(200);
+/// Pause between the measurements of 2 logs.
+const PAUSE: Duration = Duration::from_millis(200);
 
-/// The one writer of a log.
+/// The only writer of a log.
 struct Writer<L: Log> {
     dir: PathBuf,
     log: L,
     bodies: Vec<Bytes>,
 }
 
-/// A writer, whatever its log.
-trait Turns {
-    /// Batches per second in a turn of this length.
-    fn turn(&mut self, time: Duration) -> Result<f64, Failure>;
+/// A [`Writer`] whose log type is erased.
+trait TimedWriter {
+    /// Appends batches for `time`, and returns the batches per second.
+    fn measure(&mut self, time: Duration) -> Result<f64, Failure>;
 }
 
-impl<L: Log> Turns for Writer<L> {
-    fn turn(&mut self, time: Duration) -> Result<f64, Failure> {
-        fetch(&self.dir)?;
-        // What the one before has left to its threads and to the disk is not to be measured here.
-        std::thread::sleep(REST);
+impl<L: Log> TimedWriter for Writer<L> {
+    fn measure(&mut self, time: Duration) -> Result<f64, Failure> {
+        warm_page_cache(&self.dir)?;
+        // Let the background work of the previous log finish.
+        std::thread::sleep(PAUSE);
         let syncs = self.log.syncs();
         let (mut elapsed, mut count) = (Duration::ZERO, 0);
         while elapsed < time {
-            // What comes to a log in a service was proposed or received a moment ago. That is not the log's time.
+            // Building the batch is not timed: in a service, the entries exist before the log gets them.
             let batch = self.log.batch(&self.bodies)?;
             let begin = Instant::now();
             self.log.append(batch)?;
@@ -92,20 +92,25 @@ impl<L: Log> Turns for Writer<L> {
     }
 }
 
-type Start = fn(&Path, usize) -> Result<Box<dyn Turns>, Failure>;
+/// A function that opens a log in a directory, and returns its writer for batches of the given size.
+type Start = fn(&Path, usize) -> Result<Box<dyn TimedWriter>, Failure>;
 
-fn writer<L: Log + 'static>(open: Open<L>, dir: &Path, batch: usize) -> Result<Box<dyn Turns>, Failure> {
+fn writer<L: Log + 'static>(
+    open: Open<L>,
+    dir: &Path,
+    batch: usize,
+) -> Result<Box<dyn TimedWriter>, Failure> {
     let (log, _) = open(dir)?;
     let bodies = (0..batch as u64).map(|index| L::body(payload(index))).collect::<Result<_, _>>()?;
     Ok(Box::new(Writer { dir: dir.to_owned(), log, bodies }))
 }
 
-/// Reads the files in a folder, so that the system has them in memory. Some hosts of virtual machines take that memory away
-/// every few seconds, and to write into a file that was filled beforehand takes 70 us instead of 15 then.
-fn fetch(dir: &Path) -> io::Result<()> {
+/// Reads the files in `dir` into the page cache. Some hypervisors reclaim that memory every few seconds, and a write to a preallocated file
+/// then takes 70 us instead of 15 us.
+fn warm_page_cache(dir: &Path) -> io::Result<()> {
     for item in fs::read_dir(dir)? {
         let path = item?.path();
-        // A log may give a file another name at any moment.
+        // A log may rename a file at any time.
         if let Ok(mut file) = File::open(&path)
             && path.is_file()
         {
@@ -118,20 +123,20 @@ fn fetch(dir: &Path) -> io::Result<()> {
 const CONTESTANTS: [(&str, Start); 7] = [
     ("write + fdatasync, zero-filled file", |dir, batch| writer(raw::open, dir, batch)),
     ("raft-engine 0.4.2, as by default", |dir, batch| writer(raft_engine::open, dir, batch)),
-    ("raft-engine 0.4.2, files filled beforehand", |dir, batch| writer(raft_engine::filled, dir, batch)),
-    ("okaywal 0.3.1", |dir, batch| writer(okaywal::open, dir, batch)),
-    ("quorate storage-file, the next batch handed in meanwhile", |dir, batch| {
-        writer(ours::ahead, dir, batch)
+    ("raft-engine 0.4.2, files filled beforehand", |dir, batch| {
+        writer(raft_engine::open_prefilled, dir, batch)
     }),
-    ("quorate storage-file, a task waits", |dir, batch| writer(ours::task, dir, batch)),
+    ("okaywal 0.3.1", |dir, batch| writer(okaywal::open, dir, batch)),
+    ("quorate storage-file, pipelined", |dir, batch| writer(ours::open_pipelined, dir, batch)),
+    ("quorate storage-file, a task waits", |dir, batch| writer(ours::open_async, dir, batch)),
     ("quorate storage-file, the writer waits", |dir, batch| writer(ours::open, dir, batch)),
 ];
 
-/// Prints synced batches per second and the ratio to the raw file, in slices of `time` that take turns.
+/// Prints each log's synced batches per second and its ratio to the raw file. The logs alternate in slices of `time`.
 pub fn table(rounds: usize, time: Duration, batches: &[usize]) -> Result<(), Failure> {
     println!(
-        "\nSynced batches per second of one writer, entries of {PAYLOAD} bytes, one disk, slices of {time:?} in turn; \
-         median of {rounds}, in brackets the ratio to the raw file of the same turn\n"
+        "\nSynced batches per second of one writer, entries of {PAYLOAD} bytes, one disk, slices of {time:?}, alternating; \
+         median of {rounds}, in brackets the ratio to the raw file of the same round\n"
     );
     let titles = batches.iter().map(|batch| format!("batches of {batch}")).collect::<Vec<_>>();
     println!("| log | {} |\n|---|{}", titles.join(" | "), "---|".repeat(batches.len()));
@@ -144,10 +149,10 @@ pub fn table(rounds: usize, time: Duration, batches: &[usize]) -> Result<(), Fai
             .map(|(at, (_, start)): (u32, _)| start(&dir.path().join(at.to_string()), batch))
             .collect();
         let mut writers = writers?;
-        // The first turns are not counted, nor is what was only written to prepare them.
+        // Flush the setup's writes, and run one warm-up slice for each log.
         rustix::fs::sync();
-        writers.iter_mut().try_for_each(|writer| writer.turn(time).map(drop))?;
-        columns.push(Rounds::run(&names, rounds, |contestant| writers[contestant].turn(time))?);
+        writers.iter_mut().try_for_each(|writer| writer.measure(time).map(drop))?;
+        columns.push(Rounds::run(&names, rounds, |contestant| writers[contestant].measure(time))?);
     }
     for (contestant, name) in names.iter().enumerate() {
         let cell = |column: &Rounds| {

@@ -1,4 +1,4 @@
-//! okaywal, with segments of 16 MiB instead of 1 MiB. An entry of it is one batch; each payload is a chunk.
+//! The adapter for okaywal, with segments of 16 MiB instead of 1 MiB. A batch is one okaywal entry, and each payload is a chunk.
 
 use std::io;
 use std::path::Path;
@@ -10,11 +10,11 @@ use bytes::Bytes;
 use super::{Log, Opened};
 use crate::Failure;
 
-/// Takes down what is recovered; throws away what is checkpointed.
+/// A `LogManager` that collects the recovered payloads, and discards checkpointed entries.
 #[derive(Clone, Debug, Default)]
-struct Found(Arc<Mutex<Vec<Bytes>>>);
+struct Collector(Arc<Mutex<Vec<Bytes>>>);
 
-impl LogManager for Found {
+impl LogManager for Collector {
     fn recover(&mut self, entry: &mut Entry<'_>) -> io::Result<()> {
         if let Some(chunks) = entry.read_all_chunks()? {
             let mut found = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -33,11 +33,11 @@ impl LogManager for Found {
     }
 }
 
-/// The log.
+/// An open okaywal log.
 pub struct Wal(WriteAheadLog);
 
 pub fn open(dir: &Path) -> Opened<Wal> {
-    let found = Found::default();
+    let found = Collector::default();
     let config = Configuration::default_for(dir)
         .preallocate_bytes(16 << 20)
         .checkpoint_after_bytes(12 << 20)

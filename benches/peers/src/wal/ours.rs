@@ -1,4 +1,4 @@
-//! storage-file, through the seam that `node` uses: submit a batch, wait until it is reported durable.
+//! The adapter for storage-file. Like `node`, it submits a batch through `LogStorage`, and waits until the batch is durable.
 
 use std::future::poll_fn;
 use std::path::Path;
@@ -12,81 +12,83 @@ use consensus_api::{
 use futures::executor::block_on;
 use storage_file::disk::{Folder, RealFolder};
 use storage_file::faulty::{FaultPlan, Operation};
-use storage_file::{FileLog, FileLogOptions};
+use storage_file::{FileLog, FileLogConfig};
 
 use super::{Log, Opened, payload};
 use crate::Failure;
 
-/// Entries that are kept: three segments, about.
-const KEPT: u64 = 500_000;
-/// Compacted at a time: half a segment, about.
-const COMPACTED: u64 = 90_000;
-/// A log, and its one writer's account.
-pub struct Files {
+/// Number of entries that compaction retains: about 3 segments.
+const RETAINED_ENTRIES: u64 = 500_000;
+/// Number of entries that one compaction removes: about half a segment.
+const COMPACTION_STEP: u64 = 90_000;
+/// A `FileLog`, and the progress of its only writer.
+pub struct Wal {
     log: FileLog,
     seq: WriteSeq,
     durable: WriteSeq,
     last: u64,
     compacted: u64,
-    waits: Waits,
+    wait_mode: WaitMode,
 }
 
-/// How the writer waits for a batch.
-enum Waits {
-    /// It writes and syncs itself, as with the other logs.
-    Itself,
-    /// As a task of an async runtime does: the log's thread writes.
-    AsTask,
-    Meanwhile(Meanwhile),
+/// The way in which the writer waits for a batch to become durable.
+enum WaitMode {
+    /// The writer's own thread writes and syncs, as with the other logs.
+    Blocking,
+    /// The log's thread writes, and the writer polls like an async task.
+    Async,
+    /// The log's thread writes, and the writer submits the next batch during a sync.
+    Pipelined(Pipelined),
 }
 
-/// The writer hands in a batch as soon as the one before is being synced, and waits for that one: so each has a sync of its
-/// own. The calls of the other logs return when a batch is durable, so one writer cannot do this with them.
-struct Meanwhile {
+/// The state of a pipelined writer. The writer submits a batch as soon as the previous batch is being synced, and then waits for the previous
+/// batch. Thus each batch gets its own sync. The other logs block until a batch is durable, so one writer cannot pipeline with them.
+struct Pipelined {
     plan: FaultPlan,
-    /// The syncs when the last batch was handed in.
+    /// Number of syncs at the time when the last batch was submitted.
     syncs: u64,
 }
 
-/// A log as by default, whose writer waits for each batch.
-pub fn open(dir: &Path) -> Opened<Files> {
-    in_use(Arc::new(RealFolder::open(dir)?))
+/// Opens a log with the default configuration and a blocking writer.
+pub fn open(dir: &Path) -> Opened<Wal> {
+    open_recycling(Arc::new(RealFolder::open(dir)?))
 }
 
-/// The same, whose writer is a task.
-pub fn task(dir: &Path) -> Opened<Files> {
-    let (mut files, found) = open(dir)?;
-    files.waits = Waits::AsTask;
-    Ok((files, found))
+/// Opens a log with the default configuration and a writer that polls like an async task.
+pub fn open_async(dir: &Path) -> Opened<Wal> {
+    let (mut wal, found) = open(dir)?;
+    wal.wait_mode = WaitMode::Async;
+    Ok((wal, found))
 }
 
-/// The same, which gets its next batch while one is being synced, as from a node.
-pub fn ahead(dir: &Path) -> Opened<Files> {
+/// Opens a log with the default configuration and a pipelined writer, as a node has.
+pub fn open_pipelined(dir: &Path) -> Opened<Wal> {
     let plan = FaultPlan::default();
-    let (mut files, found) = in_use(plan.over(Arc::new(RealFolder::open(dir)?)))?;
-    files.waits = Waits::Meanwhile(Meanwhile { syncs: plan.count(Operation::Sync), plan });
-    Ok((files, found))
+    let (mut wal, found) = open_recycling(plan.over(Arc::new(RealFolder::open(dir)?)))?;
+    wal.wait_mode = WaitMode::Pipelined(Pipelined { syncs: plan.count(Operation::Sync), plan });
+    Ok((wal, found))
 }
 
-/// A log with small segments, as for the test of damage.
-pub fn small(dir: &Path) -> Opened<Files> {
-    let options = FileLogOptions { segment_bytes: 20 << 10, ..FileLogOptions::default() };
-    with(Arc::new(RealFolder::open(dir)?), options)
+/// Opens a log with small segments, for the damage trials.
+pub fn open_small(dir: &Path) -> Opened<Wal> {
+    let config = FileLogConfig::default().segment_bytes(20 << 10);
+    open_with(Arc::new(RealFolder::open(dir)?), config)
 }
 
-/// A log that has run for a while already, as raft-engine's is with its files filled beforehand.
-fn in_use(folder: Arc<dyn Folder>) -> Opened<Files> {
-    let (mut files, found) = with(folder, FileLogOptions::default())?;
-    let bodies = (0..256).map(|index| Files::body(payload(index))).collect::<Result<Vec<_>, _>>()?;
-    while files.compacted < KEPT {
-        let batch = files.batch(&bodies)?;
-        files.append(batch)?;
+/// Opens a log, and appends until it recycles segments. This corresponds to raft-engine with prefilled files.
+fn open_recycling(folder: Arc<dyn Folder>) -> Opened<Wal> {
+    let (mut wal, found) = open_with(folder, FileLogConfig::default())?;
+    let bodies = (0..256).map(|index| Wal::body(payload(index))).collect::<Result<Vec<_>, _>>()?;
+    while wal.compacted < RETAINED_ENTRIES {
+        let batch = wal.batch(&bodies)?;
+        wal.append(batch)?;
     }
-    Ok((files, found))
+    Ok((wal, found))
 }
 
-fn with(folder: Arc<dyn Folder>, options: FileLogOptions) -> Opened<Files> {
-    let mut log = FileLog::open_in(folder, options)?;
+/// Opens a log with `config`, and reads back all its payloads.
+fn open_with(folder: Arc<dyn Folder>, config: FileLogConfig) -> Opened<Wal> {
+    let mut log = FileLog::open_in_with_config(folder, config)?;
     let recovered = log.attach(&Identity {
         cluster: ClusterName::new("bench").ok_or("a name has 1 to 64 bytes")?,
         node: NodeId(1),
@@ -107,10 +109,10 @@ fn with(folder: Arc<dyn Folder>, options: FileLogOptions) -> Opened<Files> {
         }
     }
     let (seq, durable) = (WriteSeq(0), WriteSeq(0));
-    Ok((Files { log, seq, durable, last: last.0, compacted: 0, waits: Waits::Itself }, found))
+    Ok((Wal { log, seq, durable, last: last.0, compacted: 0, wait_mode: WaitMode::Blocking }, found))
 }
 
-impl Log for Files {
+impl Log for Wal {
     type Batch = Batch;
 
     fn body(payload: Bytes) -> Result<Bytes, Failure> {
@@ -130,9 +132,9 @@ impl Log for Files {
             entry.generation = generation;
             batch.push(Op::Put(entry));
         }
-        // What is compacted is used again.
-        if self.last > self.compacted + KEPT + COMPACTED {
-            self.compacted = self.last - KEPT;
+        // Compact, so that segments are recycled.
+        if self.last > self.compacted + RETAINED_ENTRIES + COMPACTION_STEP {
+            self.compacted = self.last - RETAINED_ENTRIES;
             batch.push(Op::Compact { upto: Index(self.compacted), generation });
         }
         Ok(batch)
@@ -141,14 +143,14 @@ impl Log for Files {
     fn append(&mut self, batch: Batch) -> Result<(), Failure> {
         let mut wanted = self.seq;
         self.seq.0 += 1;
-        match &mut self.waits {
-            Waits::Itself => {
+        match &mut self.wait_mode {
+            WaitMode::Blocking => {
                 self.log.submit_and_wait(self.seq, batch)?;
                 self.durable = self.seq;
                 return Ok(());
             }
-            Waits::AsTask => wanted = self.seq,
-            Waits::Meanwhile(Meanwhile { plan, syncs }) => {
+            WaitMode::Async => wanted = self.seq,
+            WaitMode::Pipelined(Pipelined { plan, syncs }) => {
                 while self.durable < wanted && plan.count(Operation::Sync) == *syncs {
                     std::thread::yield_now();
                 }
@@ -163,7 +165,11 @@ impl Log for Files {
     }
 
     fn syncs(&self) -> Option<u64> {
-        if let Waits::Meanwhile(it) = &self.waits { Some(it.plan.count(Operation::Sync)) } else { None }
+        if let WaitMode::Pipelined(it) = &self.wait_mode {
+            Some(it.plan.count(Operation::Sync))
+        } else {
+            None
+        }
     }
 
     fn close(self) -> Result<(), Failure> {

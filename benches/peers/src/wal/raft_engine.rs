@@ -1,4 +1,4 @@
-//! raft-engine, without compression: the payload does not compress.
+//! The adapter for raft-engine. Compression is off, because the payloads are incompressible.
 
 use std::path::Path;
 
@@ -21,16 +21,16 @@ impl MessageExt for Entries {
     }
 }
 
-/// As its defaults have it, but for what is said above.
+/// An open raft-engine log.
 pub struct Engine {
     inner: Inner,
     batch: LogBatch,
     last: u64,
 }
 
-fn with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
+fn open_with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
     let mut config = Config {
-        dir: dir.to_str().ok_or("the folder has a name in UTF-8")?.to_owned(),
+        dir: dir.to_str().ok_or("the path of the directory is not UTF-8")?.to_owned(),
         batch_compression_threshold: ReadableSize(0),
         ..Config::default()
     };
@@ -45,15 +45,15 @@ fn with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
     Ok((Engine { inner, batch: LogBatch::default(), last }, found))
 }
 
-/// It goes on in new files until there are 10 GiB.
+/// Opens a log with the default configuration, which creates new files until it has 10 GiB.
 pub fn open(dir: &Path) -> Opened<Engine> {
-    with(dir, |_| {})
+    open_with(dir, |_| {})
 }
 
-/// It goes on in files that are filled beforehand, and has begun to: the very first is not.
-pub fn filled(dir: &Path) -> Opened<Engine> {
+/// Opens a log with prefilled, recycled files. Appends past the first file, which is not prefilled.
+pub fn open_prefilled(dir: &Path) -> Opened<Engine> {
     const FIRST_FILE_BYTES: usize = 128 << 20;
-    let (mut engine, found) = with(dir, |config| {
+    let (mut engine, found) = open_with(dir, |config| {
         config.target_file_size = ReadableSize(FIRST_FILE_BYTES as u64);
         config.enable_log_recycle = true;
         config.prefill_for_recycle = true;
@@ -67,14 +67,14 @@ pub fn filled(dir: &Path) -> Opened<Engine> {
     Ok((engine, found))
 }
 
-/// With small files, as for the test of damage.
-pub fn small(dir: &Path) -> Opened<Engine> {
-    with(dir, |config| config.target_file_size = ReadableSize::kb(10))
+/// Opens a log with small files, for the damage trials.
+pub fn open_small(dir: &Path) -> Opened<Engine> {
+    open_with(dir, |config| config.target_file_size = ReadableSize::kb(10))
 }
 
-/// With small files, and opening only what is consistent to the last byte.
-pub fn strict(dir: &Path) -> Opened<Engine> {
-    with(dir, |config| {
+/// Opens a log with small files and `RecoveryMode::AbsoluteConsistency`, which rejects any corruption.
+pub fn open_strict(dir: &Path) -> Opened<Engine> {
+    open_with(dir, |config| {
         config.target_file_size = ReadableSize::kb(10);
         config.recovery_mode = RecoveryMode::AbsoluteConsistency;
     })

@@ -1,4 +1,4 @@
-//! The limit: one write and one fdatasync per batch, into a file whose blocks are there already.
+//! The baseline for durable logs: one write and one `fdatasync` per batch, to a preallocated file.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -9,11 +9,11 @@ use bytes::Bytes;
 use super::{Log, Opened};
 use crate::Failure;
 
-/// As long as the files that the logs go round in.
+/// Size of the file. It matches the space that the logs recycle.
 const FILE_BYTES: usize = 384 << 20;
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// A file that is written round and round.
+/// A file that is written as a ring buffer.
 pub struct Raw {
     file: File,
     offset: usize,
@@ -23,15 +23,15 @@ pub struct Raw {
 pub fn open(dir: &Path) -> Opened<Raw> {
     fs::create_dir_all(dir)?;
     let file = OpenOptions::new().create(true).truncate(true).write(true).open(dir.join("raw"))?;
-    // By pieces: a file that is filled by one write takes half as long again for each batch.
-    let zeros = vec![0; PIECE_BYTES];
-    (0..FILE_BYTES).step_by(PIECE_BYTES).try_for_each(|offset| file.write_all_at(&zeros, offset as u64))?;
+    // Fill in pieces: in a file that was filled by one write, each batch takes 50 % longer.
+    let zeros = vec![0; CHUNK_BYTES];
+    (0..FILE_BYTES).step_by(CHUNK_BYTES).try_for_each(|offset| file.write_all_at(&zeros, offset as u64))?;
     file.sync_all()?;
     Ok((Raw { file, offset: 0, buffer: Vec::new() }, Vec::new()))
 }
 
 impl Log for Raw {
-    /// So many bytes.
+    /// The size of the batch in `buffer`, in bytes.
     type Batch = usize;
 
     fn batch(&mut self, bodies: &[Bytes]) -> Result<usize, Failure> {

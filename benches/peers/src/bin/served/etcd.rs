@@ -1,4 +1,4 @@
-//! As much of etcd's gRPC interface as is measured; field numbers as in its `rpc.proto`.
+//! A minimal client for etcd's gRPC API. The field numbers are those of etcd's `rpc.proto`.
 
 use prost::Message;
 use quorate_peers::Failure;
@@ -8,7 +8,7 @@ use tonic_prost::ProstCodec;
 
 use super::{Client, Request, VALUE_BYTES};
 
-/// So many clients share a connection: HTTP/2 carries many requests at once.
+/// Number of clients whose requests are multiplexed on one HTTP/2 connection.
 const CLIENTS_PER_CONNECTION: usize = 16;
 
 #[derive(Clone, PartialEq, Message)]
@@ -32,13 +32,13 @@ struct Header {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct PutAnswer {
+struct PutResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct RangeAnswer {
+struct RangeResponse {
     #[prost(int64, tag = "4")]
     count: i64,
 }
@@ -47,14 +47,14 @@ struct RangeAnswer {
 struct Status {}
 
 #[derive(Clone, PartialEq, Message)]
-struct StatusAnswer {
+struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
     #[prost(uint64, tag = "4")]
     leader: u64,
 }
 
-/// A client's share of a connection.
+/// A client's handle of a shared gRPC connection.
 pub(crate) struct Connection(Grpc<Channel>);
 
 async fn call<Q, A>(client: &Grpc<Channel>, path: &'static str, request: Q) -> Result<A, Failure>
@@ -76,7 +76,7 @@ impl Client for Connection {
     async fn connect(members: &[String], clients: usize) -> Result<Vec<Self>, Failure> {
         for member in members {
             let first = connect(member).await?;
-            let status: StatusAnswer = call(&first, "/etcdserverpb.Maintenance/Status", Status {}).await?;
+            let status: StatusResponse = call(&first, "/etcdserverpb.Maintenance/Status", Status {}).await?;
             if status.header.is_some_and(|header| header.member == status.leader) {
                 let mut connections = vec![first];
                 while connections.len() * CLIENTS_PER_CONNECTION < clients {
@@ -94,11 +94,11 @@ impl Client for Connection {
         match request {
             Request::Put => {
                 let put = Put { key, value: vec![7; VALUE_BYTES] };
-                let _: PutAnswer = call(&self.0, "/etcdserverpb.KV/Put", put).await?;
+                let _: PutResponse = call(&self.0, "/etcdserverpb.KV/Put", put).await?;
             }
             Request::Get => {
-                let answer: RangeAnswer = call(&self.0, "/etcdserverpb.KV/Range", Range { key }).await?;
-                if answer.count != 1 {
+                let response: RangeResponse = call(&self.0, "/etcdserverpb.KV/Range", Range { key }).await?;
+                if response.count != 1 {
                     return Err("etcd does not hold a key that was put".into());
                 }
             }

@@ -1,4 +1,5 @@
-//! etcd and `extensions/kv`, each over its own protocol: puts and linearizable gets. `cargo xtask bench etcd` starts both and calls this.
+//! A load generator that measures puts and linearizable gets of etcd and `extensions/kv`, each over its own protocol.
+//! `cargo xtask bench etcd` starts the servers and runs this program.
 
 mod etcd;
 mod redis;
@@ -16,42 +17,42 @@ use quorate_peers::median::median;
 use quorate_peers::rounds::{Rounds, rate};
 use tokio::runtime::Builder;
 
-/// Measures two clusters that run already.
+/// Measures a running etcd cluster and a running kv cluster.
 #[derive(Parser)]
 struct Options {
-    /// The members of etcd, such as 127.0.0.1:2379.
+    /// The client addresses of etcd's members, such as 127.0.0.1:2379.
     #[arg(long, value_delimiter = ',', required = true)]
     etcd: Vec<String>,
-    /// The members of `extensions/kv`, where clients connect.
+    /// The client addresses of the members of `extensions/kv`.
     #[arg(long, value_delimiter = ',', required = true)]
     kv: Vec<String>,
-    /// A redis-server that is alone, if there is one: what a server of this protocol can do here at best. The ceiling of kv is
-    /// measured beside it.
+    /// The address of a standalone redis-server, as an upper bound for the Redis protocol. With this option, the ceiling of kv (the same I/O
+    /// without a protocol) is measured too.
     #[arg(long)]
     alone: Option<String>,
-    /// How many clients at once.
+    /// Numbers of concurrent clients.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256])]
     clients: Vec<usize>,
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Rounds; both are measured once in each.
+    /// Number of rounds. Each round measures each system once.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
 }
 
-/// The contestants, and their places in that list.
+/// The names of the contestants. The next 4 constants are indexes into this list.
 const NAMES: [&str; 4] = ["etcd", "kv", "redis-server", "ceiling"];
 const ETCD: usize = 0;
 const KV: usize = 1;
 const REDIS: usize = 2;
 const CEILING: usize = 3;
 
-/// Keys are spread over so many.
+/// Number of distinct keys.
 const KEYS: usize = 1000;
 const VALUE_BYTES: usize = 256;
 
-/// What a client asks for.
+/// The kind of request that the clients send.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Request {
     Put,
@@ -60,12 +61,13 @@ enum Request {
 
 /// A client's connection to one member.
 trait Client: Sized {
-    /// Connects so many clients to whichever member leads.
+    /// Finds the leader among `members`, and connects `clients` clients to it.
     fn connect(members: &[String], clients: usize) -> impl Future<Output = Result<Vec<Self>, Failure>>;
-    /// Asks, and waits for the answer.
+    /// Sends a request for `key`, and waits for the response.
     fn ask(&self, request: Request, key: String) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
+/// Measures `clients` closed-loop clients that send `request` to the leader among `members`.
 fn measure<C: Client + Send + Sync + 'static>(
     members: &[String],
     clients: usize,
@@ -74,17 +76,17 @@ fn measure<C: Client + Send + Sync + 'static>(
 ) -> Result<Outcome, Failure> {
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         let connected = Arc::new(C::connect(members, clients).await?);
-        let turns = AtomicUsize::new(0);
+        let counter = AtomicUsize::new(0);
         closed_loop(clients, time, 1, move |client| {
-            let (connected, turn) = (connected.clone(), turns.fetch_add(1, Relaxed) + 1);
-            let key = format!("key-{}", turn * 7919 % KEYS);
+            let (connected, sequence) = (connected.clone(), counter.fetch_add(1, Relaxed) + 1);
+            let key = format!("key-{}", sequence * 7919 % KEYS);
             async move { connected[client].ask(request, key).await }
         })
         .await
     })
 }
 
-/// Puts every key, so that a get finds it.
+/// Puts every key, so that each get finds a value.
 fn fill<C: Client>(members: &[String]) -> Result<(), Failure> {
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         let connected = C::connect(members, 1).await?;
@@ -101,8 +103,8 @@ fn main() -> Result<(), Failure> {
     }
     let options = Options::parse();
     let time = Duration::from_secs_f64(options.seconds);
-    let folder = tempfile::tempdir()?;
-    let processes = relay::Relay::start(folder.path())?;
+    let directory = tempfile::tempdir()?;
+    let processes = relay::Relay::start(directory.path())?;
     let relay = [processes.address.to_string()];
     let alone = Vec::from_iter(options.alone);
     let run = |contestant: usize, clients: usize, request: Request| match contestant {
@@ -117,7 +119,7 @@ fn main() -> Result<(), Failure> {
     if !alone.is_empty() {
         fill::<redis::Connection>(&alone)?;
     }
-    // A warm-up.
+    // Warm up.
     (0..count).try_for_each(|contestant| run(contestant, 16, Request::Put).map(drop))?;
     println!(
         "\nThree members each, one disk, synced; values of {VALUE_BYTES} bytes; clients at the leader; median of {} \
@@ -128,7 +130,7 @@ fn main() -> Result<(), Failure> {
         "| requests | clients | etcd | quorate-kv | ratio | redis-server alone, in memory | its ratio | kv / redis-server \
          | ceiling | kv / ceiling |\n|---|---|---|---|---|---|---|---|---|---|"
     );
-    // The ceiling keeps nothing that could be read.
+    // The ceiling stores no data, so it is left out of the gets.
     for (request, name, count) in
         [(Request::Put, "puts", count), (Request::Get, "linearizable gets", count.min(CEILING))]
     {

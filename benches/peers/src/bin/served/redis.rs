@@ -1,4 +1,4 @@
-//! SET and GET in the Redis protocol; a connection per client.
+//! A minimal Redis client for `SET` and `GET`, with one connection per client.
 
 use quorate_peers::Failure;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -7,7 +7,7 @@ use tokio::sync::Mutex;
 
 use super::{Client, Request, VALUE_BYTES};
 
-/// A client's connection. Only its own client locks it.
+/// A client's connection. The mutex is uncontended.
 pub(crate) struct Connection(Mutex<BufReader<TcpStream>>);
 
 impl Connection {
@@ -17,7 +17,7 @@ impl Connection {
         Ok(Self(Mutex::new(BufReader::new(socket))))
     }
 
-    /// Sends a command; the answer is a simple string, or a bulk string without its frame.
+    /// Sends a command, and returns the content of the response, which must be a simple string or a bulk string.
     async fn call(&self, command: &[&[u8]]) -> Result<Vec<u8>, Failure> {
         let mut bytes = format!("*{}\r\n", command.len()).into_bytes();
         for word in command {
@@ -39,7 +39,7 @@ impl Connection {
                 body.truncate(len);
                 Ok(body)
             }
-            _ => Err(format!("kv answered {line:?}").into()),
+            _ => Err(format!("unexpected response from kv: {line:?}").into()),
         }
     }
 }
@@ -48,7 +48,7 @@ impl Client for Connection {
     async fn connect(members: &[String], clients: usize) -> Result<Vec<Self>, Failure> {
         for member in members {
             let info = Self::to(member).await?.call(&[b"INFO"]).await?;
-            // A redis-server that is alone calls itself master, and so does every member of kv.
+            // A standalone redis-server reports `role:master`, but so does every member of kv.
             let info = String::from_utf8_lossy(&info);
             if info.contains("role:leader") || !info.contains("quorate_role:") && info.contains("role:master")
             {

@@ -1,5 +1,5 @@
-//! The ceiling of `extensions/kv`: a server of the Redis protocol that hands each `SET` to the [`Ceiling`], and keeps nothing. As in kv, each
-//! of its three nodes is a process with a runtime of one thread.
+//! An upper bound for the throughput of `extensions/kv`: a Redis server that passes each `SET` to a [`Ceiling`], and has no state. As in kv,
+//! each of the 3 nodes is a process with a single-threaded runtime.
 
 use std::io::{self, BufRead};
 use std::net::SocketAddr;
@@ -15,30 +15,30 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
 use tokio::task::spawn_blocking;
 
-/// The first argument with which this program is a node of the ceiling.
+/// The first argument that makes this program run as a node of the ceiling.
 pub(crate) const NODE: &str = "node-of-the-ceiling";
 
-/// One node.
+/// The arguments of one node's process.
 #[derive(Parser)]
 pub(crate) struct Node {
-    folder: PathBuf,
+    directory: PathBuf,
     id: usize,
-    /// Only the leader has any.
+    /// The addresses of the followers. Empty unless this node is the leader.
     followers: Vec<SocketAddr>,
 }
 
-/// The three processes. Each ends when its standard input is closed.
+/// The processes of the 3 nodes. Each process exits when its standard input is closed.
 pub(crate) struct Relay {
     pub(crate) address: SocketAddr,
     _processes: [Child; 3],
 }
 
 impl Relay {
-    /// Starts them with their files in that folder.
-    pub(crate) fn start(folder: &Path) -> Result<Self, Failure> {
+    /// Starts the 3 processes, with their files in `directory`.
+    pub(crate) fn start(directory: &Path) -> Result<Self, Failure> {
         let spawn = |id: &str, followers: &[SocketAddr]| -> Result<(Child, SocketAddr), Failure> {
             let mut command = Command::new(std::env::current_exe()?);
-            command.arg(NODE).arg(folder).arg(id).args(followers.iter().map(SocketAddr::to_string));
+            command.arg(NODE).arg(directory).arg(id).args(followers.iter().map(SocketAddr::to_string));
             let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
             let mut line = String::new();
             io::BufReader::new(process.stdout.take().ok_or("no output")?).read_line(&mut line)?;
@@ -51,12 +51,12 @@ impl Relay {
 }
 
 impl Node {
-    /// Prints the address at which it listens, and serves until its standard input is closed.
+    /// Prints the node's address, and serves until standard input is closed.
     pub(crate) fn run(self) -> Result<(), Failure> {
         Builder::new_current_thread().enable_all().build()?.block_on(async {
             let address = match self.followers[..] {
-                [one, other] => listen(Ceiling::leading(&self.folder, [one, other]).await?).await?,
-                _ => follower(&self.folder, self.id).await?.0,
+                [one, other] => listen(Ceiling::start_leader(&self.directory, [one, other]).await?).await?,
+                _ => follower(&self.directory, self.id).await?.0,
             };
             println!("{address}");
             spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await??;
@@ -65,6 +65,7 @@ impl Node {
     }
 }
 
+/// Starts to serve Redis clients with `ceiling`, and returns the address.
 async fn listen(ceiling: Ceiling) -> io::Result<SocketAddr> {
     let (ceiling, listener) = (Arc::new(ceiling), TcpListener::bind("127.0.0.1:0").await?);
     let address = listener.local_addr()?;
@@ -76,7 +77,7 @@ async fn listen(ceiling: Ceiling) -> io::Result<SocketAddr> {
     Ok(address)
 }
 
-/// Ends with an error when the client leaves.
+/// Serves one client connection. Returns an error when the client disconnects.
 async fn serve(socket: TcpStream, ceiling: Arc<Ceiling>) -> Result<(), Failure> {
     socket.set_nodelay(true)?;
     let (mut socket, mut line) = (BufReader::new(socket), String::new());
@@ -96,9 +97,9 @@ async fn serve(socket: TcpStream, ceiling: Arc<Ceiling>) -> Result<(), Failure> 
     }
 }
 
-/// The number in the next line, which begins an array or a string.
+/// Reads the header line of a RESP array or bulk string, and returns its length.
 async fn length(socket: &mut BufReader<TcpStream>, line: &mut String) -> Result<usize, Failure> {
     line.clear();
     socket.read_line(line).await?;
-    Ok(line.trim_end().get(1..).ok_or("the client has left")?.parse()?)
+    Ok(line.trim_end().get(1..).ok_or("the client disconnected")?.parse()?)
 }
