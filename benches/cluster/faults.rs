@@ -65,7 +65,8 @@ pub(crate) async fn stalls(time: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Stalls `disk` under load. Prints the throughput before and during the stall, the elections, and the time until half of the throughput is back.
+/// Stalls `disk` under load. Prints the throughput before and during the stall, the number of elections, and the time until half of the
+/// throughput is back.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn stall(name: &str, cluster: &Cluster, disk: &DiskFaults, time: Duration) -> Result<(), Failure> {
     let generation = cluster.leader().status().generation;

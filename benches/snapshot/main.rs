@@ -7,7 +7,7 @@
 //! 2. A plain file of the snapshot's size is transferred at the same rate, as a baseline.
 //! 3. The leader takes a snapshot and sends it to a new member, which restores it.
 //!
-//! The benchmark also prints the sender's memory growth, the bytes overwritten during the snapshot, and the receiver's memory beyond the state.
+//! The output also has the sender's memory growth, the bytes overwritten during the snapshot, and the receiver's memory beyond the state.
 //!
 //! Only the leader takes snapshots, because the members share one disk. The state has 64 MiB by default. For 1 GiB, pass
 //! `-- --mebibytes 1024 --rate 64 --rounds 3`. `--rate` is in MiB/s, and 0 means no limit. `--value` is the size of a value in bytes.
