@@ -1,4 +1,4 @@
-//! [`Browser`]: headless Chromium, for tests of pages. It is driven over two pipes by its DevTools protocol.
+//! [`Browser`]: headless Chromium for tests of web pages, driven by the DevTools protocol over 2 pipes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// Under these names Chromium is looked for on the PATH.
+/// The program names under which Chromium is searched in `PATH`.
 const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
 
-/// Chromium with one page. It ends with this.
+/// A Chromium process with 1 page. Dropping the value closes the browser.
 #[derive(Debug)]
 pub struct Browser {
     process: Child,
@@ -27,7 +27,7 @@ pub struct Browser {
     profile: TempDir,
 }
 
-/// What a browser is given to come to a state.
+/// The longest time for which [`Browser::wait_for`] waits.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn find() -> Option<PathBuf> {
@@ -37,14 +37,14 @@ fn find() -> Option<PathBuf> {
 }
 
 impl Browser {
-    /// The browser, if there is one. Otherwise says that this test is skipped.
+    /// Starts the browser. If Chromium is not installed, prints that `test` is skipped and returns `None`.
     pub fn start(test: &str) -> Option<Self> {
         let Some(program) = find() else {
             println!("skipped: {test}: no Chromium is installed");
             return None;
         };
         let profile = tempfile::tempdir().unwrap();
-        // Chromium reads its orders from file 3 and answers on file 4. It ends by itself should the test hang.
+        // Chromium reads commands from file descriptor 3 and responds on 4. `timeout` ends it if the test hangs.
         let mut command = Command::new("sh");
         command.args(["-c", r#"exec timeout 300 "$0" "$@" 3<&0 4>&1 1>&2"#]).arg(program);
         command.args([
@@ -57,7 +57,7 @@ impl Browser {
         command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
         command.arg(format!("--user-data-dir={}", profile.path().display()));
         if fs::metadata("/proc/self").is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) == 0) {
-            command.arg("--no-sandbox"); // it does not start as root otherwise
+            command.arg("--no-sandbox"); // Chromium refuses to run as root with a sandbox
         }
         let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = pipes.spawn().unwrap();
@@ -70,7 +70,7 @@ impl Browser {
         Some(browser)
     }
 
-    /// Calls a method of the protocol, and returns its result.
+    /// Calls a DevTools method, and returns its result.
     pub fn call(&mut self, method: &str, parameters: Value) -> Value {
         self.calls += 1;
         let mut call = json!({ "id": self.calls, "method": method, "params": parameters });
@@ -90,7 +90,7 @@ impl Browser {
         }
     }
 
-    /// The value of an expression on the page.
+    /// Evaluates a JavaScript expression on the page, and returns its value.
     pub fn value(&mut self, expression: &str) -> Value {
         let asked = json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
         let answer = self.call("Runtime.evaluate", asked);
@@ -98,7 +98,7 @@ impl Browser {
         answer["result"]["value"].clone()
     }
 
-    /// Waits until this expression is true.
+    /// Waits until the JavaScript expression `condition` is true.
     pub fn wait_for(&mut self, condition: &str) {
         let begun = Instant::now();
         while self.value(condition) != true {
@@ -108,12 +108,12 @@ impl Browser {
         }
     }
 
-    /// Opens an address. The page may still be loading.
+    /// Navigates to `url`. The page may still be loading on return.
     pub fn open(&mut self, url: &str) {
         self.call("Page.navigate", json!({ "url": url }));
     }
 
-    /// Opens this HTML, and runs a script in it that ends with `return`. Gives back what it returns.
+    /// Opens `html`, runs `script` in it as a function body, and returns the script's result.
     pub fn run(&mut self, html: &str, script: &str) -> Value {
         let file = self.profile.path().join("page.html");
         fs::write(&file, html).unwrap();
@@ -122,7 +122,7 @@ impl Browser {
         self.value(&format!("(() => {{ {script} }})()"))
     }
 
-    /// Gives the window this width, and a scheme, which is light or dark. Colors change at once, so that they can be measured.
+    /// Sets the window's width in pixels and the color scheme (`light` or `dark`). Requests reduced motion, so that colors change at once.
     pub fn resize(&mut self, width: u32, scheme: &str) {
         let size = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500 });
         self.call("Emulation.setDeviceMetricsOverride", size);
@@ -131,7 +131,7 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
     }
 
-    /// Presses the key Tab.
+    /// Presses and releases the Tab key.
     pub fn press_tab(&mut self) {
         for kind in ["keyDown", "keyUp"] {
             let event = json!({ "type": kind, "key": "Tab", "code": "Tab", "windowsVirtualKeyCode": 9 });
@@ -142,7 +142,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Asked, for what it has started ends with it then.
+        // Unlike a kill, a close request also ends Chromium's child processes.
         self.session = None;
         let _ = self.to.write_all(b"{\"id\":0,\"method\":\"Browser.close\"}\0");
         let _ = self.process.wait();

@@ -1,10 +1,10 @@
-//! The list of engines on which tests are mounted, and the capabilities that a test may need.
+//! Macros that instantiate generic tests for every engine, and the capabilities that a test may require.
 //!
-//! Suites that start many programs or sockets are not mounted. They run on the [`selected`](crate::selected) engine.
+//! Suites that start many programs or sockets do not use these macros. They run on the [`selected`](crate::selected) engine.
 
 use quorate::engine::{Capabilities, Engine, EngineName};
 
-/// Calls a macro once per engine that is compiled in, with a name, the type, and what follows the colon.
+/// Calls a macro once per compiled-in engine. The arguments are a module name, the engine's type, and the tokens after the colon.
 #[macro_export]
 macro_rules! on_every_engine {
     ($($mount:ident)::+ $(: $($rest:tt)+)?) => {
@@ -17,7 +17,7 @@ macro_rules! on_every_engine {
     };
 }
 
-/// Makes a test on one engine of each function in a list, which may begin with `async`. For [`on_every_engine`].
+/// Defines a `#[test]` on one engine for each listed function. The list may begin with `async`. Pass this macro to [`on_every_engine`].
 #[macro_export]
 macro_rules! each {
     ($name:ident, $engine:ty, async $($test:ident),+ $(,)?) => {
@@ -39,8 +39,10 @@ macro_rules! each {
     };
 }
 
-/// Mounts every test of every chapter on one engine, if that can take it. For [`on_every_engine`], beside the modules of the
-/// chapters and a function `run` that calls a test.
+/// Defines a `#[test]` on one engine for each listed function of each listed module. Pass this macro to [`on_every_engine`].
+///
+/// A test is skipped if the engine lacks the capability after `needs`. The listed modules, and a function `run` that calls a test, must be
+/// in scope.
 #[macro_export]
 macro_rules! mount {
     ($name:ident, $engine:ty, $($chapter:ident { $($test:ident $(needs $needs:ident)?),+ $(,)? })+) => {
@@ -58,7 +60,7 @@ macro_rules! mount {
     };
 }
 
-/// The capability that a test needs, from the word after its name in a list; without one, none.
+/// Converts the optional word after `needs` in a [`mount`] list to a [`Needs`].
 #[macro_export]
 macro_rules! needs {
     () => {
@@ -69,21 +71,21 @@ macro_rules! needs {
     };
 }
 
-/// What a test needs of an engine beyond what all can do.
+/// The optional engine capability that a test requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Needs {
-    /// Any engine can take the test.
+    /// The test runs on every engine.
     Nothing,
-    /// One with a leader.
+    /// The engine must have a leader.
     Leader,
-    /// One whose leader can hand over its place.
+    /// The engine must support leadership transfer.
     LeadershipTransfer,
-    /// One whose members can change.
+    /// The engine must support membership changes.
     MembershipChange,
 }
 
 impl Needs {
-    /// Why an engine of these capabilities cannot take the test, if it cannot.
+    /// Returns the reason to skip the test, or `None` if `capabilities` suffice.
     const fn lack(self, capabilities: Capabilities) -> Option<&'static str> {
         match self {
             Self::Leader if !capabilities.leader => Some("it has no leader"),
@@ -96,11 +98,12 @@ impl Needs {
     }
 }
 
-/// What is skipped anywhere, and why: the golden list.
+/// The golden list of all skipped tests, with reasons.
 const SKIPS: &str = include_str!("skips.txt");
 
-/// Whether the engine can take the test, or that part of one. Prints which engine it is, and what is skipped; and checks
-/// that exactly that is on the golden list.
+/// Returns true if engine `E` can run `test`, which may also name a part of a test.
+///
+/// Prints the engine's name and any skip. Panics if `tests/skips.txt` disagrees.
 pub fn can_take<E: Engine>(test: &str, needs: Needs) -> bool {
     is_capable(E::NAME, E::CAPABILITIES, test, needs)
 }
@@ -117,7 +120,7 @@ pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &
     lack.is_none()
 }
 
-/// The name of the test that runs: cargo puts a hash behind it.
+/// Returns the name of the running test binary, without the hash that Cargo appends.
 fn suite() -> String {
     let program = std::env::current_exe().expect("a running program has a path");
     let name = program.file_stem().unwrap_or_default().to_string_lossy();

@@ -1,5 +1,6 @@
-//! Virtual time for nodes. One that looks at it too often panics: otherwise a node that is never idle would never let a
-//! virtual hour pass.
+//! [`VirtualClock`]: a node's clock on tokio's paused time.
+//!
+//! The clock panics after too many reads. Without that limit, a node that is never idle would stop virtual time and hang the test.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,19 +14,19 @@ use quorate::machine::LogTime;
 use quorate::transport::{Clock, Timer};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// More than the busiest cluster of these tests needs: one that beats every millisecond while an option makes it wait.
+/// The limit on clock reads. The busiest tested cluster needs fewer: it has a heartbeat of 1 ms while another option makes it wait.
 const GLANCES_MAX: u64 = 20_000_000;
 
-/// The runtime's time, which passes at once while all tasks are idle.
+/// A [`Clock`] that reads the runtime's time. Paused time jumps ahead whenever all tasks are idle.
 #[derive(Clone)]
 pub struct Imagined {
     begun: Instant,
-    /// How often a node has looked at this clock: at least once whenever it does anything.
+    /// The number of clock reads. A node reads its clock at least once per poll.
     glances: Arc<AtomicU64>,
 }
 
 impl Imagined {
-    /// A clock that starts now.
+    /// Creates a clock that starts at `Time::ZERO` now.
     pub fn begin() -> Self {
         Self { begun: Instant::now(), glances: Arc::default() }
     }
@@ -49,7 +50,7 @@ impl Clock for Imagined {
     }
 }
 
-/// Longer than any test.
+/// A duration longer than any test.
 pub const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Timer for VirtualTimer {

@@ -1,11 +1,11 @@
-//! Whether a server's system looks after a connection that is quiet: its client's machine may be gone.
+//! Checks that a server has enabled TCP keepalive, which detects a client whose machine has failed.
 
 use std::net::SocketAddr;
 
-/// What `/proc/net/tcp` says of a socket whose only timer is that of keepalive.
+/// The timer code in `/proc/net/tcp` for a socket whose only timer is the keepalive timer.
 const KEEPALIVE: &str = "02";
 
-/// Whether the server's end of this connection has that timer. Both ends must have an IPv4 address of this machine.
+/// Returns true if the server's socket of this connection has a keepalive timer. Both ends must have a local IPv4 address.
 pub fn is_probed(server: SocketAddr, client: SocketAddr) -> bool {
     let sockets = std::fs::read_to_string("/proc/net/tcp").expect("Linux tells");
     sockets.lines().skip(1).any(|line| {

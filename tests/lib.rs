@@ -1,5 +1,5 @@
-//! What the tests of whole clusters share. The tests themselves are the files and folders beside this one, and
-//! `Cargo.toml` lists them with the features that each needs.
+//! Shared support code for tests of whole clusters. The test suites are the other directories of `tests/`.
+//! `tests/Cargo.toml` lists the suites and the features that each requires.
 
 pub mod authority;
 pub mod browser;
@@ -23,26 +23,26 @@ use std::time::Duration;
 
 use quorate::{Node, StateMachine};
 
-/// The folder that holds the whole project.
+/// Returns the root directory of the workspace.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this folder lies in it")
 }
 
-/// Runs a test on a runtime of one thread, for so many seconds at most.
+/// Runs `test` on a current-thread runtime. Panics after `seconds`.
 pub fn in_time(seconds: u64, test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let test = async { tokio::time::timeout(Duration::from_secs(seconds), test).await };
     runtime.block_on(test).expect("the test ends in time");
 }
 
-/// Shuts these nodes down, one after the other.
+/// Shuts down `nodes` in order.
 pub async fn stop<S: StateMachine>(nodes: impl IntoIterator<Item = Node<S>>) {
     for node in nodes {
         node.shutdown().await;
     }
 }
 
-/// Waits as long as this holds.
+/// Polls `holds` every 5 ms until it returns false.
 pub async fn wait_while(holds: impl Fn() -> bool) {
     while holds() {
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,4 +1,4 @@
-//! Nodes on a local network, ready to start. By default they run the selected engine, and their logs are in memory.
+//! Builders of nodes on a [`LocalNetwork`]. By default a node runs the selected engine and keeps its log in memory.
 
 use quorate::engine::AutoEngine;
 use quorate::local::{LocalNetwork, LocalTransport, MemoryLog};
@@ -6,10 +6,10 @@ use quorate::{Builder, Node, StateMachine};
 
 use crate::selected::Selected;
 
-/// A node that a test may still give an engine, a log, a clock or options.
+/// A node builder whose engine, log, clock and configuration a test can still change.
 pub type LocalNode<S> = Builder<S, AutoEngine, Selected, MemoryLog, LocalTransport>;
 
-/// A node of a cluster with these initial members. If it is none of them, it waits to be added.
+/// Returns a builder for node `id` of a cluster with the initial `members`. A node outside `members` waits to be added.
 pub fn local_node<S: StateMachine>(
     network: &LocalNetwork,
     cluster: &str,
@@ -21,7 +21,7 @@ pub fn local_node<S: StateMachine>(
     if members.contains(&id) { node } else { node.join() }.transport(network.transport(id))
 }
 
-/// A node that is a cluster by itself.
+/// Returns a builder for the node of a single-node cluster.
 pub fn lone_node<S: StateMachine>(cluster: &str, machine: S) -> LocalNode<S> {
     local_node(&LocalNetwork::new(), cluster, 1, &[1], machine)
 }

@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 const PORTS: Range<u16> = 10_000..30_000;
 const BLOCK_LEN: u16 = 50;
 
-/// The ports of this process.
+/// The ports that this process has reserved.
 struct Reserved {
     /// A listener on the first port of a block reserves the block until the process ends.
     blocks: Vec<TcpListener>,

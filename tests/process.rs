@@ -2,7 +2,7 @@
 
 use std::process::{Child, Command};
 
-/// It is killed when this is dropped, and tidies nothing up then.
+/// A child process. Dropping the value sends SIGKILL, so the process cannot clean up.
 pub struct Process(pub Child);
 
 impl Process {
@@ -11,13 +11,13 @@ impl Process {
         Self(command.spawn().expect("the program starts"))
     }
 
-    /// Sends a signal, by the name that `kill` has for it.
+    /// Sends a signal, given as an argument of `kill` such as `-TERM`.
     pub fn signal(&self, signal: &str) {
         let sent = Command::new("kill").args([signal, &self.0.id().to_string()]).status();
         assert!(sent.expect("kill runs").success());
     }
 
-    /// Sends a signal, and waits for the end. Returns whether the program ended well.
+    /// Sends a signal and waits for the process to exit. Returns true if the exit status is success.
     pub fn end_by(mut self, signal: &str) -> bool {
         self.signal(signal);
         self.0.wait().expect("it ends").success()

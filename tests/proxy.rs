@@ -1,4 +1,4 @@
-//! [`Wire`]: a proxy between two nodes, in one direction, that can cause faults and counts what it carries.
+//! [`Wire`]: a TCP proxy that injects network faults and counts traffic.
 
 use std::net::{self, SocketAddr};
 use std::sync::Arc;
@@ -11,38 +11,38 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
-/// What a wire does to its bytes.
+/// A network fault that a [`Wire`] injects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Nothing.
+    /// Forwards all bytes unchanged.
     None,
-    /// Everything arrives later.
+    /// Delays each read by this duration.
     Delay(Duration),
-    /// No more than so many bytes a second.
+    /// Limits the bandwidth.
     Throttle {
-        /// Of all connections together.
+        /// The bandwidth limit.
         bytes_per_second: u64,
     },
-    /// Each connection is closed after so many bytes, wherever in a frame that is.
+    /// Closes each connection after a number of bytes, even within a frame.
     CutAfter {
-        /// Counted from its first.
+        /// The number of bytes since the start of the connection.
         bytes: usize,
     },
-    /// As [`CutAfter`](Self::CutAfter), for the dialling node; bytes on their way arrive so much later, when the next
-    /// connection carries frames already.
+    /// Closes each connection for the dialing node after a number of bytes. The bytes in flight arrive late, when the next connection
+    /// already carries frames.
     LateAfter {
-        /// Counted from its first.
+        /// The number of bytes since the start of the connection.
         bytes: usize,
-        /// How long they take.
+        /// The delay of the bytes in flight.
         late: Duration,
     },
-    /// Every connection is reset as soon as something goes over it.
+    /// Resets each connection as soon as it carries a byte.
     Reset,
-    /// Bytes are accepted and lost, without an error.
+    /// Drops all bytes without an error.
     Silent,
 }
 
-/// Frames from one node to another go over this: the one dials it, and it dials the other.
+/// A TCP proxy for the connections from one node to another. The first node dials the proxy, and the proxy dials the second.
 pub struct Wire {
     fault: watch::Sender<Fault>,
     address: SocketAddr,
@@ -57,16 +57,16 @@ struct Counts {
     overtaken: AtomicU64,
 }
 
-/// How a connection ends.
+/// The way in which a proxied connection ends.
 enum End {
     Closed,
     Reset,
-    /// With these bytes still under way for so long.
+    /// Closed for the dialing node, with the bytes still in flight and their delay.
     Late(Vec<u8>, Duration),
 }
 
 impl Wire {
-    /// A wire that listens at a free port and leads to `to`. It needs a runtime.
+    /// Starts a proxy on a free port that forwards to `to`. Must be called within a runtime.
     pub fn to(to: SocketAddr) -> Self {
         let listener = net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("an open socket");
@@ -97,22 +97,22 @@ impl Wire {
         Self { fault, address, counts, acceptor }
     }
 
-    /// Where it listens.
+    /// Returns the address on which the proxy listens.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// How many connections it has accepted, and how many bytes it has read in both directions.
+    /// Returns the number of accepted connections, and the number of bytes read in both directions.
     pub fn traffic(&self) -> [u64; 2] {
         [&self.counts.connections, &self.counts.bytes].map(|count| count.load(Ordering::Relaxed))
     }
 
-    /// How often what a connection carried came in after another one had been dialled.
+    /// Returns how often delayed bytes of a connection were delivered after a newer connection had been accepted.
     pub fn overtaken(&self) -> u64 {
         self.counts.overtaken.load(Ordering::Relaxed)
     }
 
-    /// From now on it does that, to connections that there are as well.
+    /// Sets the fault for new and existing connections.
     pub fn set(&self, fault: Fault) {
         self.fault.send_replace(fault);
     }
@@ -124,8 +124,8 @@ impl Drop for Wire {
     }
 }
 
-/// Carries bytes both ways until one way ends. The answers (hellos and pongs) suffer the same. What the connection leaves
-/// under way, and for how long.
+/// Forwards bytes in both directions until one direction ends. Faults also affect responses (handshakes and pongs).
+/// Returns the bytes that are still in flight, and their delay.
 async fn carry(
     mut near: TcpStream,
     far: &mut TcpStream,
@@ -139,7 +139,7 @@ async fn carry(
         tokio::select! {
             end = pump(&mut near_in, &mut far_out, faults.clone(), counts) => end,
             end = pump(&mut far_in, &mut near_out, faults, counts) => match end {
-                End::Late(..) => End::Closed, // no client is left to answer
+                End::Late(..) => End::Closed, // the dialing node's connection is closed
                 end => end,
             },
         }
@@ -147,7 +147,7 @@ async fn carry(
     match end {
         End::Closed => None,
         End::Reset => {
-            // A socket that is closed with nothing left to wait for is reset.
+            // With a linger time of 0, closing sends a TCP reset.
             let _ = (near.set_zero_linger(), far.set_zero_linger());
             None
         }
@@ -155,7 +155,7 @@ async fn carry(
     }
 }
 
-/// Carries bytes one way.
+/// Forwards bytes in one direction, and applies the current fault.
 async fn pump(
     from: &mut (impl AsyncReadExt + Unpin),
     to: &mut (impl AsyncWriteExt + Unpin),

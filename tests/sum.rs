@@ -1,9 +1,9 @@
-//! [`Sum`]: the state machine of tests to which it does not matter what is applied.
+//! [`Sum`]: the state machine for tests in which the commands do not matter.
 
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-/// Adds up; can be asked for the sum, and compared.
+/// A state machine that adds numbers. The sum is also the query result and the digest.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Sum(pub u64);
 

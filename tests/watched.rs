@@ -1,4 +1,4 @@
-//! Parts of a node whose work a test sees.
+//! [`Watched`]: a wrapper that lets a test observe a node's log writes or outgoing frames.
 
 use std::task::{Context, Poll};
 
@@ -7,7 +7,7 @@ use quorate::engine::{Batch, WriteSeq};
 use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, SnapshotStorage, StorageError};
 use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
 
-/// A log or a transport. The function is called before each write, which fails if it says so, or before each frame.
+/// A log or a transport with a callback that runs before each write or send. An error from the callback fails the write.
 pub struct Watched<T, F>(pub T, pub F);
 
 impl<L, F> LogStorage for Watched<L, F>

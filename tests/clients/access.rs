@@ -1,4 +1,4 @@
-//! Which clients a member admits, what each may do, and administration through the client listener.
+//! Client authentication and permissions, and administration through the client listener.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn secret(of: Permission) -> Secret {
     Secret::new(format!("a secret of those who {of}")).unwrap()
 }
 
-/// Another client listener on a member, which asks for secrets.
+/// Opens an additional client listener on member `id` that requires a secret.
 async fn closed_listener(cluster: &Cluster, id: u64) -> ClientListener {
     let access = [Permission::Read, Permission::Write, Permission::Administer]
         .into_iter()
@@ -65,12 +65,12 @@ pub(crate) async fn operators_change_the_members_through_any_of_them<E: Engine>(
     operator.promote(4).await.unwrap();
     operator.remove(follower).await.unwrap();
     let members = operator.members().await;
-    // The member that was asked is none any more, and says so.
+    // The contacted member was removed, and reports that.
     assert!(matches!(members, Err(Error::NoLeader { removed: Some(_), .. })), "{members:?}");
     let left = cluster.node(4).members().await.unwrap();
     assert!(left.is_voter(NodeId(4)) && !left.contains(NodeId(follower)), "{left:?}");
 
-    // Asked through a member that cannot help, or through the next one.
+    // The admin client fails over from the removed member to the next address.
     let next = cluster.node(4).clone();
     let access = ClientAccess::default().anonymous(Permission::Administer);
     let next = ClientListenerConfig::default().open_with_access("127.0.0.1:0", next, access).await.unwrap();

@@ -1,4 +1,4 @@
-//! Backups through the client listener, and the nodes that begin with them.
+//! Backup and restore through the client listener.
 
 use quorate::admin::{AdminClient, NewCluster};
 use quorate::backup::{BackupInfo, RestoreListener, restore_backup};
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, copy, duplex};
 use tokio::join;
 use tokio::net::{TcpListener, TcpStream};
 
-/// A text that grows by as many letters as a command asks for.
+/// A text that each command extends by a number of letters.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Text(String);
 
@@ -42,7 +42,7 @@ impl Queryable for Text {
 }
 
 const ANY: &str = "127.0.0.1:0";
-/// Much more than all buffers on the way.
+/// The size of the state, which far exceeds all buffers between the node and the reader.
 const LETTERS: u64 = 24 << 20;
 
 fn operators() -> ClientAccess {
@@ -53,7 +53,7 @@ fn admin(address: impl ToString) -> AdminClient {
     AdminClient::remote("", [address.to_string()], None)
 }
 
-/// Three members with a long text, and a client listener on the first.
+/// Starts 3 members with a large state, and a client listener on the first member.
 async fn cluster<E: Engine>() -> (Vec<Node<Text>>, ClientListener) {
     let network = LocalNetwork::new();
     let node = |id| local_node(&network, "texts", id, &[1, 2, 3], Text::default());
@@ -72,7 +72,7 @@ pub(crate) async fn a_slow_backup_holds_up_nobody_and_begins_a_new_cluster<E: En
     let others = async {
         let mut backup = vec![0; 1000];
         from.read_exact(&mut backup).await.unwrap();
-        // It waits for its reader now. Others are answered, and what they write is not in it.
+        // The backup is blocked on its reader. Other requests are served, and their writes are not in the backup.
         assert_eq!(operator.members().await.unwrap().voters().len(), 3);
         nodes[1].propose(1).await.unwrap();
         operator.take_snapshot().await.unwrap();
@@ -139,7 +139,7 @@ pub(crate) async fn a_backup_whose_connection_breaks_is_none<E: Engine>() {
     assert!(broken.contains("broke after") && broken.contains("back up again"), "{broken}");
     assert!(BackupInfo::read(&*file).await.unwrap_err().to_string().contains("is cut off after"));
 
-    // Only an operator gets the state, or gives one.
+    // Backup and restore require the permission `Administer`.
     let access = ClientAccess::default().anonymous(Permission::Write);
     let open = ClientListenerConfig::default().open_with_access(ANY, nodes[1].clone(), access.clone());
     let refused = admin(open.await.unwrap().local_addr()).backup(&mut file).await.unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! Three members with files and client ports, on a network that can be cut.
+//! [`Cluster`]: 3 members with file logs and client listeners, on a network that can be partitioned.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tests::nodes::local_node;
 
-/// A counter that can be asked for its value.
+/// A counter whose query returns its value.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Counter(pub u64);
 
-/// As much as an answer to this command takes, in bytes, is beyond what is remembered.
+/// A command whose response has 2 MiB, which is more than a session caches.
 pub(crate) const LONG: u64 = 1_000_000;
 
 impl StateMachine for Counter {
@@ -41,7 +41,7 @@ impl Queryable for Counter {
     }
 }
 
-/// The initial members, and those that may replace them.
+/// The number of initial members plus their replacements.
 const MEMBERS_MAX: usize = 6;
 
 pub(crate) struct Cluster {
@@ -64,7 +64,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a member. Those beyond the three initial members wait to be added.
+    /// Starts member `id`. A member with an ID above 3 waits to be added.
     pub(crate) async fn run<E: Engine>(&mut self, id: u64) {
         let at = id as usize - 1;
         let log = FileLog::open(self.dir.path().join(id.to_string())).unwrap();
@@ -83,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Closes a member's client port with all its connections, and opens it again.
+    /// Closes a member's client listener with all its connections, and reopens the listener.
     pub(crate) async fn reopen(&mut self, id: u64) {
         let at = id as usize - 1;
         let (node, port) = self.members[at].take().expect("the member runs");
@@ -106,7 +106,7 @@ impl Cluster {
     }
 }
 
-/// Opens a client port. One that was dropped there closes a moment later.
+/// Opens a client listener. Retries, because a dropped listener releases its address asynchronously.
 async fn open(address: SocketAddr, node: &Node<Counter>, options: ClientPortOptions) -> ClientListener {
     loop {
         match ClientListener::open(address, node.clone(), options).await {

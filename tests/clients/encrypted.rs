@@ -33,7 +33,7 @@ async fn encrypted<E: Engine>() {
     let service = ClientCredentials::from(tls.clone()).secret(secret);
     let members = Remote::members_with_credentials("counters", [(1_u64, &address)], service.clone());
     let client: Client<Counter> = Client::with_config(members, ClientConfig::default());
-    // An answer of 2 MiB takes many records.
+    // A response of 2 MiB spans many TLS records.
     assert_eq!(client.execute(&LONG).await.unwrap().1.len(), 2 << 20);
     let queries = (0..100).map(|_| client.query(&()));
     assert_eq!(futures::future::try_join_all(queries).await, Ok(vec![LONG; 100]));

@@ -1,7 +1,7 @@
-//! Commands of clients, through everything that goes wrong.
+//! Exactly-once execution of client commands under faults.
 //!
-//! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test clients exactly_once` is the long form of the first test. Members
-//! are stopped here and not killed: `extensions/kv/tests/served/exactly_once.rs` does the same to processes.
+//! `QUORATE_CLIENT_SECONDS=600 cargo test --release --features long --test clients exactly_once` runs the first test for longer.
+//! These tests shut members down. `extensions/kv/tests/served/exactly_once.rs` kills processes instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use testkit::Random;
 
 use crate::cluster::{Cluster, Counter, LONG};
 
-/// How long the counter is incremented: long enough for several faults, or as the environment says.
+/// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for several faults.
 pub(crate) fn duration() -> Duration {
     let given = std::env::var("QUORATE_CLIENT_SECONDS").ok().and_then(|text| text.parse().ok());
     Duration::from_secs(given.unwrap_or(15))
 }
 
-/// A client that never gives up within the test.
+/// Returns a client configuration whose deadline is longer than the test.
 fn stubborn() -> ClientOptions {
     ClientOptions { deadline: Duration::from_secs(3600), ..ClientOptions::default() }
 }
 
-/// Increments by one until stopped. Returns the values seen, one for each.
+/// Increments the counter by 1 until `end` is set. Returns the response to each increment.
 async fn increment(client: Client<Counter>, end: Arc<AtomicBool>) -> Vec<u64> {
     let mut seen = Vec::new();
     while !end.load(Ordering::Relaxed) {
@@ -40,12 +40,12 @@ pub(crate) async fn a_counter_is_incremented_exactly_once_for_each_command<E: En
     let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let end = Arc::new(AtomicBool::new(false));
     let clients = [(); 3].map(|()| cluster.client(stubborn()));
-    // Four commands of each client are under way at any time.
+    // Each client has 4 commands in flight.
     let workers = clients.iter().flat_map(|client| [client; 4]);
     let workers: Vec<_> =
         workers.map(|client| tokio::spawn(increment(client.clone(), end.clone()))).collect();
 
-    // Which fault comes next need not be the same twice.
+    // The sequence of faults differs between runs.
     let mut chance = Random::new(u64::from(std::process::id()));
     let (begun, mut faults) = (Instant::now(), 0_u32);
     while begun.elapsed() < duration() {
@@ -60,7 +60,7 @@ pub(crate) async fn a_counter_is_incremented_exactly_once_for_each_command<E: En
                 cluster.run::<E>(victim).await;
             }
             _ => {
-                // The answers under way are lost, and nothing else is.
+                // Only the responses in flight are lost.
                 cluster.reopen(victim).await;
             }
         }
@@ -115,7 +115,7 @@ pub(crate) async fn an_expired_session_is_replaced_when_nothing_can_have_happene
     assert!(!refused.may_have_happened(), "{refused}");
 }
 
-/// In the end none of the members is left that the client was built with.
+/// At the end, none of the client's original members remains.
 pub(crate) async fn a_client_continues_while_all_members_are_replaced<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let (client, end) = (cluster.client(ClientOptions::default()), Arc::new(AtomicBool::new(false)));

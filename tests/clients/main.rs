@@ -1,5 +1,5 @@
-//! Clients in other processes than the members: exactly once through stops, partitions and lost answers; and
-//! client listeners that get invalid input. Every chapter is mounted once per engine.
+//! Remote clients: exactly-once execution under restarts, partitions and lost responses, and client listeners with invalid input.
+//! Each test listed here runs once per engine.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

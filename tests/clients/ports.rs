@@ -1,4 +1,4 @@
-//! A client listener with other programs, invalid input, and too many clients.
+//! A client listener under foreign protocols, invalid input, and too many clients.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn hello(cluster: &str) -> Vec<u8> {
     [b"qrclnt01", &[cluster.len() as u8][..], cluster.as_bytes()].concat()
 }
 
-/// A connection to the first member, which has welcomed it.
+/// Connects to member 1 and completes the handshake.
 async fn welcomed(cluster: &Cluster) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
     stream.write_all(&hello("counters")).await.unwrap();
@@ -29,10 +29,10 @@ async fn welcomed(cluster: &Cluster) -> TcpStream {
     stream
 }
 
-/// Everything that the listener sends before it closes the connection.
+/// Returns all bytes that the listener sends before it closes the connection.
 async fn last_words(stream: &mut TcpStream) -> Vec<u8> {
     let mut words = Vec::new();
-    // A reset is an end like any other.
+    // A reset also counts as closed.
     let _ = stream.read_to_end(&mut words).await;
     words
 }
@@ -44,9 +44,9 @@ pub(crate) async fn garbage_is_refused_and_the_port_stays_open<E: Engine>() {
     let frames: [&[u8]; 5] = [
         &[0xff; 64],                                          // a length beyond all limits
         &[9, 0, 0, 0, 1, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 0, 1], // a wrong checksum
-        &[0; 8],                                              // nothing, with the checksum of nothing
+        &[0; 8], // an empty frame with a valid checksum
         &[1, 0, 0, 0, 0, 0, 0, 0, 7],                         // too short
-        &[64, 0, 0, 0, 0, 0, 0, 0],                           // contents that never come
+        &[64, 0, 0, 0, 0, 0, 0, 0], // a header without a body
     ];
     nonsense.extend(frames.map(|frame| [hello("counters"), frame.to_vec()].concat()));
     for bytes in nonsense {
@@ -76,13 +76,13 @@ pub(crate) async fn an_announced_request_that_never_comes_delays_no_client<E: En
         assert_eq!(stream.read_u8().await.unwrap(), 0);
         silent.push(stream);
     }
-    // The port has read what they announce.
+    // Let the listener read the headers.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let answered = tokio::time::timeout(Duration::from_secs(3), client.execute(&1)).await;
     assert_eq!(answered.expect("nothing to wait for").unwrap().0, 2);
 }
 
-/// A request of a session, as the client crate's `wire` describes it.
+/// Encodes a session request in the client wire format.
 fn in_session(number: u64, op: SessionOp, command: &[u8]) -> Vec<u8> {
     let mut contents = number.to_le_bytes().to_vec();
     contents.push(1);
@@ -93,7 +93,7 @@ fn in_session(number: u64, op: SessionOp, command: &[u8]) -> Vec<u8> {
     [&(contents.len() as u32).to_le_bytes()[..], &crc32c.to_le_bytes(), &contents].concat()
 }
 
-/// The next reply: which kind it is of, and what follows that.
+/// Reads the next response, and returns its kind and its payload.
 async fn reply(stream: &mut TcpStream) -> (u8, Bytes) {
     let len = stream.read_u32_le().await.unwrap() as usize;
     let mut contents = vec![0; 4 + len];
@@ -172,7 +172,7 @@ pub(crate) async fn a_port_serves_with_extreme_options_or_does_not_open<E: Engin
     assert!(refused.to_string().contains("connections_max is 0; it may be 1 or more"), "{refused}");
 }
 
-/// Its machine may be gone, which closes no connection.
+/// A failure of the client's machine does not close the connection, so the listener needs keepalive.
 pub(crate) async fn a_quiet_client_is_looked_after<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let stream = welcomed(&cluster).await;
@@ -196,7 +196,7 @@ pub(crate) async fn what_members_refuse_reaches_the_client<E: Engine>() {
     let refused = cluster.client(impatient).query(&()).await;
     assert!(matches!(refused, Err(Error::NoLeader { .. })), "{refused:?}");
     let refused = cluster.client(impatient).execute(&1).await.unwrap_err();
-    // A session could not even be opened.
+    // The client could not even open a session.
     assert!(!refused.may_have_happened(), "{refused}");
 }
 
@@ -222,7 +222,7 @@ pub(crate) async fn who_waits_for_an_answer_is_not_idle<E: Engine>() {
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }
-    // The answer takes as long as a node waits for a leader.
+    // The response is delayed while the node waits for a leader.
     let member = Remote::new("counters", cluster.address(1).to_string());
     let query = ClientRequest::Query { level: ReadLevel::Linearizable, query: Bytes::new() };
     let answer = member.ask(query).await;

@@ -1,4 +1,4 @@
-//! Addresses that operators give for members, over TCP.
+//! Validation of the member addresses in admin requests, over TCP.
 
 use quorate::admin::Membership;
 use quorate::engine::Engine;

@@ -1,4 +1,4 @@
-//! Backups of clusters at work, and the clusters that begin with them.
+//! Backups of running clusters, and restores into new clusters.
 
 use std::io::{self, Cursor, Read};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ fn new_cluster(members: &[u64]) -> NewCluster {
     NewCluster { name: NEW.to_owned(), members: members.iter().copied().map(NodeId).collect() }
 }
 
-/// Lets the only member of a new cluster begin with this backup, on that log.
+/// Restores `backup` into `log`, for the only member of a new cluster.
 async fn restore<E: Engine>(backup: &[u8], log: impl LogStorage) -> Result<Ledger, BackupError> {
     let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(1), log));
     restore_backup::<E, _>("ledger", from, &new_cluster(&[1]), to, Ledger::default()).await
 }
 
-/// The backup of a cluster that has written these numbers, and has stopped since.
+/// Starts a cluster, writes `numbers`, stops the cluster, and returns its backup.
 async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
     let nodes = in_memory::<E>(&Options::default());
     for count in numbers {
@@ -45,7 +45,7 @@ async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8>
     backup
 }
 
-/// Three members on another engine begin with the backup. Their states, once each has answered a read.
+/// Restores `backup` on 3 members with engine `E`, and retries a session command there. Returns the restored state.
 async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> Vec<u64> {
     let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let log = |id: u64| FileLog::open(dir.path().join(id.to_string())).unwrap();
@@ -58,7 +58,7 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
     let node = |id| local_node(&network, NEW, id, &[1, 2, 3], Ledger::default()).storage(log(id));
     let nodes = [1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap());
     let held = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
-    // A client that has not heard the answer to its last command asks again.
+    // A client that missed the response to its last command retries the command.
     let (op, command) = retried;
     let again = nodes[1].propose_in_session(op, command).await.unwrap().1;
     assert!(matches!(again, SessionAnswer::Answered(answer) if u64::decode(answer.clone()) == Ok(1)));
@@ -125,19 +125,19 @@ pub(crate) async fn newer_snapshots_and_a_stop_do_not_break_a_slow_backup<E: Eng
     }
     let (to, mut reader) = tokio::io::duplex(1 << 16);
     let others = async {
-        // The backup has begun, and waits for its reader.
+        // The backup has started, and is blocked on its reader.
         let mut backup = vec![0; 1000];
         reader.read_exact(&mut backup).await.unwrap();
         nodes[0].propose(number(0)).await.unwrap();
-        // Sessions come first in a snapshot, so each byte has another place in the next one.
+        // Sessions come first in a snapshot, so a new session shifts every byte of the next snapshot.
         let open = SessionOp::Open { idle_max_ms: 3_600_000 };
         nodes[0].propose_in_session(open, Bytes::new()).await.unwrap();
         nodes[0].take_snapshot().await.unwrap();
-        // Half of it is read before the node stops.
+        // Read half of the backup before the node stops.
         backup.resize(3 << 19, 0);
         reader.read_exact(&mut backup[1000..]).await.unwrap();
         nodes[0].shutdown().await;
-        log(1); // its folder is free
+        log(1); // the directory is unlocked
         reader.read_to_end(&mut backup).await.unwrap();
         backup
     };
@@ -177,7 +177,7 @@ pub(crate) async fn a_restore_that_is_given_up_leaves_the_log_empty<E: Engine>()
     let to = (NodeId(1), FileLog::open(dir.path()).unwrap());
     let restoring = restore_backup::<E, _>("ledger", stalled, &new, to, Ledger::default());
     timeout(Duration::from_millis(300), restoring).await.err().expect("the last byte does not come");
-    // The folder is free a moment later, although the connection is still open.
+    // The directory is unlocked shortly afterwards, although the connection is still open.
     let log = loop {
         match FileLog::open(dir.path()) {
             Err(StorageError::Locked { .. }) => tokio::time::sleep(Duration::from_millis(10)).await,
@@ -187,7 +187,7 @@ pub(crate) async fn a_restore_that_is_given_up_leaves_the_log_empty<E: Engine>()
     assert_eq!(restore::<E>(&backup, log).await.unwrap().0, [0]);
 }
 
-/// Takes the same commands as [`Ledger`], and has another state.
+/// A state machine with the command type of [`Ledger`] and a different state type.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Names(Vec<String>);
 
@@ -200,7 +200,7 @@ impl StateMachine for Names {
     snapshot_with_serde!();
 }
 
-/// Takes other commands.
+/// A state machine with a different command type than [`Ledger`].
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Greetings(Vec<u64>);
 
@@ -213,7 +213,7 @@ impl StateMachine for Greetings {
     snapshot_with_serde!();
 }
 
-/// Takes the same commands as [`Ledger`], and looks at no state.
+/// A state machine with the command type of [`Ledger`], whose `restore` reads nothing.
 #[derive(Default)]
 struct Blind;
 
@@ -245,7 +245,7 @@ pub(crate) async fn a_backup_that_does_not_fit_is_refused_by_name<E: Engine>() {
         let from = Cursor::new(backup.to_vec());
         let restored = restore_backup::<E, _>(cluster, from, &new, (NodeId(1), log()), S::default()).await;
         let error = restored.err().expect("it does not fit");
-        // Nothing was begun, so the same folder will do for the right backup.
+        // The restore wrote nothing, so the directory can be reused for the right backup.
         assert!(log().snapshots().latest().await.unwrap().is_none());
         error.to_string()
     }
@@ -285,7 +285,7 @@ pub(crate) async fn what_an_interrupted_restore_left_is_not_begun_with<E: Engine
     stop(nodes).await;
     let dir = tempfile::tempdir().unwrap();
     let log = || FileLog::open(dir.path()).unwrap();
-    // The machine dies after the snapshot was stored, and before the log begins with it.
+    // Simulate a crash after the snapshot is stored and before the log records the snapshot.
     let dies = |_: &_| {
         let source = Arc::new(io::Error::other("the machine dies"));
         Err(StorageError::Io { what: "cannot write", path: "log".into(), source })

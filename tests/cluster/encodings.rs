@@ -1,4 +1,4 @@
-//! A value that would not arrive as it was sent is refused, and a state that cannot be restored keeps its log.
+//! Values that do not survive an encoding round trip: such a command is refused, and such a state fails its snapshot and keeps its log.
 
 use quorate::engine::Engine;
 use quorate::machine::Index;

@@ -1,4 +1,4 @@
-//! How a node ends: if any part of it fails, it reports the cause, answers all requests, and leaves nothing behind.
+//! Node termination: if a component fails, the node reports the cause, completes all requests, and releases its resources.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -21,14 +21,14 @@ use tokio::time::timeout;
 use crate::ledger::{Ledger, SHORT_SEGMENTS, alone, leader, number};
 use crate::parts::{Fuse, Fused, Part};
 
-/// Longer than anything here takes, on a machine that has much else to do.
+/// A timeout that suffices even on a loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 fn log(dir: &Path) -> FileLog {
     FileLog::open_with(dir, SHORT_SEGMENTS).expect("the folder is free")
 }
 
-/// A node with a fuse in every part.
+/// Starts a node whose log, transport, clock and engine are controlled by `switch`.
 fn fused<E: Engine>(
     (id, members): (u64, &[u64]),
     log: impl LogStorage,
@@ -53,7 +53,7 @@ fn three_fused<E: Engine>(network: &LocalNetwork, fuses: &[Fuse; 3], options: &O
     })
 }
 
-/// The cause that the node reports once it has stopped.
+/// Waits until `node` has stopped, and returns its status.
 pub(crate) async fn end_of(node: &Node<Ledger>) -> Status {
     let mut status = node.watch();
     let ended = timeout(PATIENCE, status.wait_for(|status| status.stopped.is_some())).await;
@@ -83,7 +83,7 @@ pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>()
         let late = first.propose(number(2)).await.unwrap_err();
         assert!(late.to_string().contains("on purpose"), "{late}");
         timeout(PATIENCE, first.shutdown()).await.expect("it can be shut down");
-        // The others continue.
+        // The other nodes keep serving.
         let other = nodes.iter().find(|node| node.id() != first.id()).unwrap();
         while other.propose(number(3)).await.is_err() {}
     }))
@@ -106,7 +106,7 @@ pub(crate) async fn a_supervised_task_that_panics_ends_its_node_with_the_cause<E
     timeout(PATIENCE, write).await.expect("the write is answered").unwrap_err();
 }
 
-/// Whether a thread of this process has that name. Where the system does not tell, none has.
+/// Returns true if this process has a thread called `name`. Always false without `/proc`.
 fn runs(name: &str) -> bool {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let mut names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
@@ -115,7 +115,7 @@ fn runs(name: &str) -> bool {
 
 pub(crate) async fn a_node_that_panicked_leaves_neither_a_lock_nor_a_thread<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
-    // A number of its own, for other tests run beside this one.
+    // The thread is named after the node ID, so the ID must differ from those of concurrent tests.
     let id = 7000 + E::NAME.0.len() as u64;
     for part in [Part::LogWrite, Part::Timer] {
         let fuse = Fuse::default();
@@ -145,7 +145,7 @@ pub(crate) async fn a_node_whose_runtime_goes_says_so_and_answers_everyone<E: En
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (answer, answered) = mpsc::channel();
         let (path, options) = (dir.path().to_owned(), Options { apply_on, ..Options::default() });
-        // On a thread of its own, for it might never come back.
+        // Use a separate thread, because dropping the runtime might hang.
         thread::spawn(move || {
             let runtime = current_thread();
             let node = runtime.block_on(async {
@@ -154,7 +154,7 @@ pub(crate) async fn a_node_whose_runtime_goes_says_so_and_answers_everyone<E: En
                 node
             });
             let mut snapshot = Box::pin(node.take_snapshot());
-            // It is being written by then, or soon.
+            // Give the snapshot write time to start.
             let _ = runtime.block_on(async { timeout(Duration::from_millis(3), &mut snapshot).await });
             let read = node.read(|_| ());
             drop(runtime);
@@ -176,13 +176,12 @@ fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// A log whose snapshots need the runtime.
+/// Wraps `log` so that each snapshot operation awaits a timer of the runtime.
 fn on_runtime<L>(log: L) -> Fused<L> {
     Fused(log, Fuse::on_runtime())
 }
 
-/// A runtime of one thread, and a storage whose snapshots need it: waiting for them on that thread would block for
-/// ever.
+/// The snapshot storage needs the runtime's only thread, so a node that blocked that thread on the storage would deadlock.
 pub(crate) async fn a_snapshot_storage_may_need_the_nodes_only_thread<E: Engine>() {
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (done, is_done) = mpsc::channel();
@@ -195,7 +194,7 @@ pub(crate) async fn a_snapshot_storage_may_need_the_nodes_only_thread<E: Engine>
                     assert_eq!(node.propose(number(1)).await, Ok(written));
                     node.take_snapshot().await.unwrap();
                     node.propose(number(0)).await.unwrap();
-                    // Another is being written while it stops.
+                    // Stop the node while another snapshot is being written.
                     let _ = timeout(Duration::from_millis(1), node.take_snapshot()).await;
                     node.shutdown().await;
                     let _ = done.send("a start and a stop");
@@ -216,15 +215,15 @@ pub(crate) async fn a_snapshot_storage_may_need_the_nodes_only_thread<E: Engine>
     }
 }
 
-/// Three members whose parts can be made to fail. The first two have their entries only in snapshots, and the third
-/// lacks them: once the network is whole again, it gets one.
+/// A cluster of 3 members with fault switches. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a snapshot once the
+/// network heals.
 struct Behind {
     network: LocalNetwork,
     fuses: [Fuse; 3],
     nodes: [Node<Ledger>; 3],
 }
 
-/// More than a piece of a snapshot holds.
+/// The number of values to write, which makes a snapshot longer than 1 chunk.
 const MUCH: usize = 150_000;
 
 impl Behind {
@@ -255,14 +254,14 @@ pub(crate) async fn a_snapshot_storage_that_panics_in_a_transfer_ends_its_node_w
         let Behind { network, fuses, nodes } = Behind::start::<E>(Default::default(), ApplyOn::Thread).await;
         fuses.iter().for_each(|fuse| fuse.light(part));
         network.heal();
-        // Either of them may be the sender.
+        // Node 1 or node 2 may be the sender.
         let ends = nodes[members].iter().map(|node| Box::pin(end_of(node)));
         let (status, ..) = select_all(ends).await;
         assert_ended_by(&status, &format!("its snapshot storage panicked: {part:?} on purpose"));
     }
 }
 
-/// All on one thread: a member that waited there for its storage would wait for ever.
+/// All nodes share 1 thread, so a receiver that blocked on its snapshot storage would deadlock.
 pub(crate) async fn a_snapshot_that_is_sent_may_need_its_receivers_only_thread<E: Engine>() {
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || {
@@ -283,7 +282,7 @@ pub(crate) async fn a_snapshot_that_is_sent_may_need_its_receivers_only_thread<E
     assert!(holds > MUCH && snapshot > Index(0), "{holds} numbers, and a snapshot of entry {snapshot}");
 }
 
-/// A peer goes away while it is sent a snapshot, and does not come back.
+/// A peer becomes unreachable during a snapshot transfer, and does not return.
 pub(crate) async fn a_snapshot_without_receivers_is_closed<E: Engine>() {
     let Behind { network, fuses, nodes: _nodes } =
         Behind::start::<E>(Default::default(), ApplyOn::Thread).await;

@@ -1,4 +1,4 @@
-//! State machines and disks that misbehave.
+//! State machines that panic or are slow, and disks that fail or hang.
 
 use std::future::{pending, ready};
 use std::ops::Range;
@@ -40,7 +40,7 @@ pub(crate) async fn a_panicking_state_machine_stops_its_node_with_the_cause<E: E
     assert!(after.to_string().contains("the state machine panicked"), "{after}");
 }
 
-/// It takes no request any more, but closes its log in good order.
+/// A failed node accepts no more requests, but still closes its log.
 pub(crate) async fn a_failed_node_is_shut_down_once_its_folder_is_free<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..5 {
@@ -53,7 +53,7 @@ pub(crate) async fn a_failed_node_is_shut_down_once_its_folder_is_free<E: Engine
     }
 }
 
-/// An answer that cannot even be thrown away.
+/// A read result that panics when dropped.
 struct Fragile;
 
 impl Drop for Fragile {
@@ -106,7 +106,7 @@ impl SimpleLog for Fickle {
     }
 }
 
-/// The leader of three on such logs, its log, and the two others.
+/// Starts 3 nodes on [`FlakyLog`]s. Returns the leader, the leader's log, and the 2 followers.
 async fn fickle<E: Engine>() -> (Node<Ledger>, Fickle, [Node<Ledger>; 2]) {
     let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| Fickle::default()));
     let log = |id: u64| logs[id as usize - 1].clone();
@@ -122,7 +122,7 @@ pub(crate) async fn a_failed_write_stops_the_node_and_the_others_go_on<E: Engine
     let _ = first.propose(number(1)).await;
     let stopped = end_of(&first).await.stopped.unwrap();
     assert!(stopped.contains("the disk is broken"), "{stopped}");
-    // What was handed to the old leader may end unknown; what comes after is taken.
+    // Proposals forwarded to the old leader may have an unknown outcome. Later proposals succeed.
     while other.propose(number(2)).await.is_err() {}
     assert!(other.read(|ledger| ledger.0.contains(&2)).await.unwrap());
 }
@@ -140,7 +140,7 @@ pub(crate) async fn a_node_runs_until_it_is_stopped_or_fails<E: Engine>() {
 pub(crate) async fn a_leader_whose_disk_hangs_gives_way<E: Engine>() {
     let (first, log, [other, _third]) = fickle::<E>().await;
     log.mood.store(HANG, Ordering::SeqCst);
-    // Two healthy disks are a quorum: the write is committed, though the leader's own disk never answers.
+    // The 2 healthy disks are a quorum, so the write commits although the leader's disk hangs.
     drop(first.propose(number(1)));
     let mut status = first.watch();
     status.wait_for(|status| status.role != Role::Leader).await.unwrap();

@@ -1,4 +1,4 @@
-//! Hosts with many groups, on real runtimes, sockets and files. `tests/groups` has them in a simulator, under faults.
+//! Hosts with many groups, on real runtimes, sockets and files. `tests/groups` tests hosts under faults in a simulator.
 
 use std::fs;
 use std::io::Write;
@@ -49,7 +49,7 @@ fn group<E: Engine>(hosts: &[Host<E>], group: u32) -> Vec<Node<Sum>> {
     hosts.iter().map(|host| host.group(group, IDS, Sum(0)).start().unwrap()).collect()
 }
 
-/// The sum, however long the group takes to be led on a loaded machine.
+/// Reads the sum. Retries, because an election can be slow on a loaded machine.
 async fn sum(node: &Node<Sum>) -> u64 {
     loop {
         if let Ok(sum) = node.read(|sum| sum.0).await {
@@ -98,7 +98,7 @@ pub(crate) async fn idle_groups_rest_and_wake_for_a_request<E: Engine>() {
     wait_while(|| hosts.iter().map(|host| host.status().leading).sum::<usize>() != 6).await;
     wait_while(|| hosts.iter().any(|host| host.resting(3) != Some(groups[2][0].status().generation))).await;
 
-    // A read that the state answers as it is counts as no request.
+    // A read that the local state can serve does not prevent quiescence.
     add(&groups[0][0], 1).await;
     let read_until_resting = async {
         while hosts.iter().any(|host| host.resting(1).is_none()) {
@@ -118,7 +118,7 @@ pub(crate) async fn the_pulses_of_a_host_do_not_answer_for_its_dead_replica<E: E
     let (dead, third) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
     dead.shutdown().await;
     wait_while(|| hosts[leader].resting(1).is_none()).await;
-    tokio::time::sleep(Duration::from_millis(1100)).await; // for its last answer to be long ago
+    tokio::time::sleep(Duration::from_millis(1100)).await; // let the stopped replica's last response age
     let refusal = members[leader].remove(third.id()).await.unwrap_err().to_string();
     assert!(refusal.contains(&format!("node {} does not answer", dead.id())), "{refusal}");
     wait_while(|| hosts[leader].resting(1).is_none()).await;
@@ -157,7 +157,7 @@ pub(crate) async fn a_host_whose_log_was_damaged_founds_no_group_alone<E: Engine
             fs::OpenOptions::new().write(true).open(file).unwrap().write_all(&[7; 1 << 14]).unwrap();
         }
     }
-    // The group is not started in the run that finds the damage.
+    // The group is not started in the incarnation that detects the damage.
     start().shutdown().await;
     let node = start().group(7, [1], Sum(0)).start().unwrap();
     let is_refused = || node.status().notes.iter().any(|note| note.contains("was damaged"));
@@ -200,7 +200,7 @@ pub(crate) async fn a_node_without_a_host_is_a_member_of_group_0<E: Engine>() {
     assert!(!alone.status().notes.iter().any(|note| note.contains("invalid frame")));
 }
 
-/// Has the state machine wait until the sender is dropped. Returns once it does.
+/// Blocks the state machine until the sender of `until` is dropped. Returns once the state machine is blocked.
 async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
     let (hangs, hung) = tokio::sync::oneshot::channel();
     sum(node).await;
@@ -226,14 +226,14 @@ pub(crate) async fn requests_of_all_groups_share_the_budget_of_their_host<E: Eng
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().request_bytes_max(1 << 10));
     let groups: Vec<_> = (1..=4).map(|number| host.group(number, [1], Sum(0)).start().unwrap()).collect();
     join_all(groups.iter().map(sum)).await;
-    // Each takes 128 bytes and more.
+    // Each request uses at least 128 bytes of the budget.
     let taken: Vec<_> = (0..7).map(|_| groups[0].try_propose(1)).collect();
     assert!(matches!(groups[1].try_propose(1).await, Err(Error::Busy { .. })));
     let waiting = (0..200).map(|number| groups[1 + number % 3].propose(1));
     try_join_all(waiting.collect::<Vec<_>>()).await.unwrap();
     try_join_all(taken).await.unwrap();
     assert_eq!(join_all(groups.iter().map(sum)).await, [7, 67, 67, 66]);
-    // A group that ends leaves nothing taken.
+    // A group that stops releases its share of the budget.
     let refused: Vec<_> = (0..20).map(|_| groups[0].propose(1)).collect();
     groups[0].fail("it is told to".to_owned());
     join_all(refused).await;

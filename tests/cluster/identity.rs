@@ -1,4 +1,4 @@
-//! Clusters of one name that are not one cluster: directories, snapshots and sessions that are left from an earlier cluster.
+//! Cluster IDs: directories, snapshots and sessions from an earlier cluster of the same name are refused.
 
 use std::io::Cursor;
 use std::path::Path;
@@ -21,7 +21,7 @@ fn log(dir: &Path, name: &str) -> FileLog {
     FileLog::open_with(dir.join(name), SHORT_SEGMENTS).unwrap()
 }
 
-/// A node of a cluster whose only initial member is node 1.
+/// Starts a node of a cluster whose only initial member is node 1.
 fn start<E: Engine>(network: &LocalNetwork, id: u64, log: FileLog) -> Node<Ledger> {
     local_node(network, "ledger", id, &[1], Ledger::default()).storage(log).engine::<E>().start().unwrap()
 }
@@ -36,7 +36,7 @@ async fn numbers(node: &Node<Ledger>) -> Vec<u64> {
     node.read(|ledger| ledger.0.clone()).await.unwrap()
 }
 
-/// Waits for a warning with these words, and returns it.
+/// Waits for a status warning that contains `words`, and returns the warning.
 pub(crate) async fn warning<S: StateMachine>(node: &Node<S>, words: &str) -> String {
     let find = || node.status().notes.into_iter().find(|note| note.contains(words));
     wait_while(|| find().is_none()).await;

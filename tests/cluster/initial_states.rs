@@ -33,7 +33,7 @@ impl StateMachine for Accounts {
     snapshot_with_serde!();
 }
 
-/// A state machine with a database of its own: memory that outlives the node.
+/// A state machine with its own durable storage, simulated by memory that outlives the node.
 #[derive(Clone, Default)]
 struct Database(Arc<Mutex<Tables>>);
 
@@ -88,7 +88,7 @@ impl StateMachine for Database {
     }
 }
 
-/// A node of a cluster with the initial members 1 to 3, which takes no snapshots by policy.
+/// Starts a node without automatic snapshots, in a cluster with the initial members 1 to 3.
 fn member<E: Engine, S: StateMachine>(network: &LocalNetwork, id: u64, machine: S) -> Node<S> {
     let node = local_node(network, "given", id, &[1, 2, 3], machine).engine::<E>();
     node.config(NodeConfig::default().snapshot_every_bytes(0)).start().unwrap()

@@ -1,4 +1,4 @@
-//! Leadership that moves because it is meant to.
+//! Leadership transfer, on request and at shutdown.
 
 use quorate::NodeId;
 use quorate::engine::Engine;

@@ -1,4 +1,4 @@
-//! The state machine of these tests, and clusters of it.
+//! [`Ledger`]: the state machine of this suite, and functions that start clusters with it.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use tempfile::TempDir;
 
 use tests::ports::free_ports;
 
-/// Appends numbers; a few of them do more.
+/// A state machine that appends numbers to a list. [`SLOW`] and [`FATAL`] have side effects.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Ledger(pub Vec<u64>);
 
-/// Applying this takes longer than the longest election timeout of the default options.
+/// A number whose apply takes longer than the default maximum election timeout.
 pub(crate) const SLOW: u64 = 1_000_001;
-/// Applying this panics.
+/// A number whose apply panics.
 pub(crate) const FATAL: u64 = 1_000_002;
 
 impl StateMachine for Ledger {
@@ -41,16 +41,16 @@ impl StateMachine for Ledger {
     snapshot_with_serde!(nonblocking);
 }
 
-/// Segments of full length are filled with zeros for so long that a leader may lose its quorum meanwhile.
+/// Returns a log configuration with 1 MiB segments. Zero-filling a default segment takes long enough for a leader to lose its quorum.
 pub(crate) const SHORT_SEGMENTS: FileLogOptions =
     FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };
 
-/// A write of a number.
+/// Returns a command that appends `number`.
 pub(crate) fn number(number: u64) -> (u64, Vec<u8>) {
     (number, Vec::new())
 }
 
-/// Why a request was refused.
+/// Returns the reason of an [`Error::Refused`]. Panics on any other result.
 #[track_caller]
 pub(crate) fn refusal(answer: Result<(), Error>) -> String {
     match answer {
@@ -59,17 +59,17 @@ pub(crate) fn refusal(answer: Result<(), Error>) -> String {
     }
 }
 
-/// Three nodes in memory.
+/// Starts 3 nodes with in-memory logs.
 pub(crate) fn in_memory<E: Engine>(options: &Options) -> [Node<Ledger>; 3] {
     on_network::<E>(&LocalNetwork::new(), options)
 }
 
-/// Three nodes in memory, on a network that can be cut.
+/// Starts 3 nodes with in-memory logs on `network`, which the test can partition.
 pub(crate) fn on_network<E: Engine>(network: &LocalNetwork, options: &Options) -> [Node<Ledger>; 3] {
     [1, 2, 3].map(|id| member::<E, _>(network, id, MemoryLog::new(), options))
 }
 
-/// Three nodes in memory, of which the first leads. The others start an election, or give a request up, only after an hour.
+/// Starts 3 nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have election and request timeouts of 1 hour.
 pub(crate) async fn led_by_the_first<E: Engine>() -> [Node<Ledger>; 3] {
     let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
     let timing = Timing { election_timeout_min: hour, election_timeout_max: hour, ..Timing::default() };
@@ -80,7 +80,7 @@ pub(crate) async fn led_by_the_first<E: Engine>() -> [Node<Ledger>; 3] {
     nodes
 }
 
-/// One of three nodes in memory, on a storage of one's own.
+/// Starts node `id` of a 3-node cluster on `log`.
 pub(crate) fn member<E: Engine, L: LogStorage>(
     network: &LocalNetwork,
     id: u64,
@@ -90,7 +90,7 @@ pub(crate) fn member<E: Engine, L: LogStorage>(
     node_of::<E>(&[1, 2, 3], id, log, network.transport(id), options)
 }
 
-/// A node that is given these initial members.
+/// Starts node `id` of a cluster with the initial `members`.
 pub(crate) fn node_of<E: Engine>(
     members: &[u64],
     id: u64,
@@ -109,14 +109,14 @@ pub(crate) fn node_of<E: Engine>(
     node
 }
 
-/// A node that is a cluster by itself.
+/// Starts a single-node cluster.
 pub(crate) fn alone<E: Engine>(log: impl LogStorage, options: &Options) -> Node<Ledger> {
     node_of::<E>(&[1], 1, log, LocalNetwork::new().transport(1), options)
 }
 
-/// Three nodes over TCP with files.
+/// A 3-node cluster over TCP, with logs in files.
 pub(crate) struct OnDisk {
-    /// The folder of each is named after its id.
+    /// The parent of the data directories, which are named after the node IDs.
     pub(crate) dir: TempDir,
     options: Options,
     peers: Vec<(u64, String)>,
@@ -140,7 +140,7 @@ impl OnDisk {
         self.nodes[id as usize - 1] = Some(node);
     }
 
-    /// Stops those that run, and starts all.
+    /// Stops the running nodes, and starts all nodes.
     pub(crate) async fn restart_all<E: Engine>(&mut self) {
         self.stop_all().await;
         for id in 1..=3 {
@@ -160,7 +160,7 @@ impl OnDisk {
         }
     }
 
-    /// The leader's id, and a follower's.
+    /// Returns the IDs of the leader and of a follower.
     pub(crate) async fn leader_and_follower(&self) -> (u64, u64) {
         let leader = self.node(1).wait_for_leader().await.unwrap().0;
         (leader, leader % 3 + 1)
@@ -171,7 +171,7 @@ impl OnDisk {
     }
 }
 
-/// The leader among these nodes, once it can do something.
+/// Returns the leader among `nodes`, after it has committed the number 0.
 pub(crate) async fn leader(nodes: &[Node<Ledger>]) -> Node<Ledger> {
     let id = nodes[0].wait_for_leader().await.unwrap();
     let leader = nodes.iter().find(|node| node.id() == id).unwrap().clone();

@@ -1,4 +1,4 @@
-//! State machines that keep their state themselves, and such as are not deterministic.
+//! State machines that persist their own state, cannot restore their snapshots, or are not deterministic.
 
 use std::io::Read;
 use std::path::Path;
@@ -18,7 +18,7 @@ use tests::nodes::{local_node, lone_node};
 
 use crate::ledger::SHORT_SEGMENTS;
 
-/// What a machine keeps on a disk of its own: here, memory that outlives the node.
+/// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]
 struct Kept {
     upto: Index,
@@ -100,7 +100,7 @@ pub(crate) async fn a_machine_that_is_ahead_of_its_log_does_not_start<E: Engine>
     assert!(refused.to_string().contains("but the log ends at 0"), "{refused}");
 }
 
-/// Writes snapshots that it cannot read.
+/// A state machine that cannot restore its own snapshots.
 #[derive(Default)]
 struct Forgetful(u64);
 
@@ -132,7 +132,7 @@ pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E
     let eager = CompactionPolicy { snapshot_every_entries: 5, keep_bytes: 0, ..CompactionPolicy::default() };
     for incarnation in 0..2 {
         let builder = lone_node("forgetful", Forgetful::default());
-        // Builds for development do so of themselves.
+        // Debug builds verify snapshots by default.
         let builder = if cfg!(debug_assertions) { builder } else { builder.verify_snapshots() };
         let log = FileLog::open_with(dir.path(), SHORT_SEGMENTS).unwrap();
         let node = builder.storage(log).engine::<E>();
@@ -151,7 +151,7 @@ pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E
     }
 }
 
-/// A sum; one of them cannot count.
+/// A sum that miscalculates on the command `mistakes_at`, so that a replica diverges.
 #[derive(Clone, Serialize, Deserialize)]
 struct Sum {
     sum: u64,
@@ -190,7 +190,7 @@ pub(crate) async fn a_replica_whose_state_differs_stops_and_names_the_entry<E: E
     let mut status = nodes[1].watch();
     let mut add = 13;
     while status.borrow_and_update().stopped.is_none() {
-        // The odd one may lead, and what was handed to it when it stopped may end unknown.
+        // The diverged node may be the leader. Proposals forwarded to it may then have an unknown outcome.
         let _ = sound.propose(add).await;
         add += 1;
         assert!(add < 10_000, "the difference is never found");

@@ -1,4 +1,4 @@
-//! Clusters of real nodes, from end to end. Every chapter is mounted once per engine.
+//! End-to-end tests of clusters of real nodes. Each test listed here runs once per engine.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

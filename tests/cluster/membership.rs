@@ -1,4 +1,4 @@
-//! Members come and go, while others write.
+//! Membership changes, mostly under write load.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use crate::ledger::{Ledger, alone, led_by_the_first, number, refusal};
 use tests::engines::{Needs, can_take};
 use tests::nodes::local_node;
 
-/// Nodes in memory, by their ids.
+/// Nodes with in-memory logs, by ID.
 struct Members {
     network: LocalNetwork,
     nodes: BTreeMap<u64, Node<Ledger>>,
@@ -30,14 +30,14 @@ impl Members {
         members
     }
 
-    /// Three members, and the one that leads.
+    /// Starts 3 members, and returns them with the leader's ID.
     async fn led<E: Engine>() -> (Self, u64) {
         let members = Self::found::<E>(&[1, 2, 3]);
         let leader = members.node(1).wait_for_leader().await.unwrap().0;
         (members, leader)
     }
 
-    /// A node that waits to be added.
+    /// Starts a node that waits to be added.
     fn join<E: Engine>(&mut self, id: u64) {
         self.start::<E>(id, &[id], true);
     }
@@ -60,7 +60,7 @@ impl Members {
     }
 }
 
-/// Writes numbers, one after the other, on whichever nodes it is given.
+/// A background task that writes consecutive numbers, round-robin on a set of nodes.
 struct Load {
     stop: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -68,7 +68,7 @@ struct Load {
     nodes: Nodes,
 }
 
-/// The nodes that are written on; others may take their place.
+/// The replaceable set of nodes that receive the writes.
 type Nodes = Arc<Mutex<Vec<Node<Ledger>>>>;
 
 impl Load {
@@ -104,12 +104,12 @@ impl Load {
         Self { stop, written, task, nodes }
     }
 
-    /// From now on these are written on.
+    /// Sends all further writes to `nodes`.
     fn move_to(&self, nodes: Vec<Node<Ledger>>) {
         *self.nodes.lock().unwrap() = nodes;
     }
 
-    /// Waits until something more was written.
+    /// Waits until 10 more writes are acknowledged.
     async fn goes_on(&self) {
         let before = self.written.load(Ordering::Relaxed);
         tests::wait_while(|| self.written.load(Ordering::Relaxed) < before + 10).await;
@@ -124,7 +124,7 @@ impl Load {
     }
 }
 
-/// Every number that was acknowledged is there once.
+/// Asserts that the ledger contains every acknowledged number, and no number twice.
 async fn holds_all(node: &Node<Ledger>, acknowledged: &[u64]) {
     let ledger = node.read(|ledger| ledger.0.clone()).await.unwrap();
     let mut counts = BTreeMap::<u64, usize>::new();
@@ -213,8 +213,8 @@ pub(crate) async fn what_cannot_be_is_refused_and_did_not_happen<E: Engine>() {
     assert!(node.members().await.unwrap().has_same_members(&voters([1, 2, 3])));
 }
 
-/// A node loses its disk and is started as before. It is refused, reports that, and does not disturb the others; then it is removed and
-/// added again, while it runs.
+/// A node loses its disk and restarts with the same ID. The node is refused, reports the refusal, and causes no election.
+/// Then it is removed and added again while it runs.
 pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engine>() {
     let (mut members, leader) = Members::led::<E>().await;
     let (wiped, stays) = (leader % 3 + 1, members.node(leader));
@@ -246,7 +246,7 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
     stays.promote(wiped).await.unwrap();
     let again = stays.members().await.unwrap().store(NodeId(wiped));
     assert_eq!(again, Some(refusal.found), "it has a vote, so it is known by its disk");
-    // With one of the others gone, its vote and its disk count.
+    // With another node stopped, the quorum needs the node that was added again.
     let other = leader % 3 + 2;
     members.stop(if other > 3 { 1 } else { other }).await;
     members.node(wiped).propose(number(3)).await.unwrap();
@@ -254,7 +254,7 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
     assert_eq!(members.node(wiped).status().refused_stores, []);
 }
 
-/// A removed node knows it from its own log; or, if it was away, from the others. So do its clients.
+/// A node learns of its removal from its own log or, if it was unreachable, from another member. Its requests then fail with that cause.
 pub(crate) async fn a_removed_node_says_so<E: Engine>() {
     callers_of_a_removed_member_do_not_wait::<E>().await;
     let (mut members, leader) = Members::led::<E>().await;
@@ -277,14 +277,14 @@ pub(crate) async fn a_removed_node_says_so<E: Engine>() {
     stays.promote(gone.id()).await.unwrap();
     while gone.propose(number(2)).await.is_err() {}
     gone.watch().wait_for(|status| status.removed.is_none()).await.unwrap();
-    // The second time it gets no message about it.
+    // The node is isolated during its second removal.
     members.network.isolate(gone.id());
     stays.force_remove(gone.id()).await.unwrap();
-    // The leader forgets a removed member that it cannot reach after a while.
+    // After a timeout the leader stops replicating to a removed member that is unreachable.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(gone.status().removed, None, "nobody has told it");
     members.network.heal();
-    // Reported by a member that does not know it. With Multi-Paxos any member sends chosen entries, and the log may be first.
+    // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the log entry may arrive first.
     told((E::NAME.0 != "multi-paxos").then_some(true)).await;
     members.stop(leader).await;
 }
@@ -301,17 +301,17 @@ pub(crate) async fn without_the_capability_the_request_is_refused<E: Engine>() {
     }
 }
 
-/// The leader that was to carry out a change fails before it could. The request at another node ends with an unknown outcome, long before
-/// the deadline of a change (15 min; a test here may take three).
+/// The leader fails before it completes a change. The request at a follower ends with an unknown outcome, long before the timeout of
+/// membership changes (15 min; a test times out after 3 min).
 pub(crate) async fn a_change_whose_leader_is_lost_ends_in_moments<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
     let asks = members.node(leader % 3 + 1);
-    asks.add_learner(4, "").await.unwrap(); // no such node runs: it never catches up
+    asks.add_learner(4, "").await.unwrap(); // node 4 does not run, so it never catches up
     let change = tokio::spawn({
         let asks = asks.clone();
         async move { asks.promote(4).await }
     });
-    tokio::time::sleep(Duration::from_millis(300)).await; // it is on its way, or there
+    tokio::time::sleep(Duration::from_millis(300)).await; // let the request reach the leader
     members.network.isolate(leader);
     let begun = tokio::time::Instant::now();
     let ended = change.await.unwrap();
@@ -341,8 +341,7 @@ pub(crate) async fn members_that_no_entry_has_room_for_are_refused<E: Engine>() 
     assert!(refused.contains("an entry has room for 2000"), "{refused}");
 }
 
-/// No member here starts an election, or considers itself removed without a report, within an hour: so a write at a removed member gets the
-/// error from that member at once, or waits until this test times out.
+/// Nodes 2 and 3 have timeouts of 1 hour. So a write at the removed member either fails at once, or waits until the test times out.
 async fn callers_of_a_removed_member_do_not_wait<E: Engine>() {
     let [one, _two, three] = led_by_the_first::<E>().await;
     three.propose(number(0)).await.unwrap();

@@ -1,4 +1,4 @@
-//! All machines get new addresses at once, and the members are started with today's list. From then on they need none.
+//! All members get new addresses at once, and restart with the new peer list. Later starts need no peer list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,7 +13,7 @@ use tests::ports::free_ports;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
-/// Numbers, each of which may come twice.
+/// A set of numbers, so that a retried command is harmless.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Numbers(BTreeSet<u64>);
 
@@ -34,7 +34,7 @@ fn addresses<const N: usize>(members: [u64; N]) -> Addresses {
     members.into_iter().zip(free_ports::<N>().map(|port| format!("127.0.0.1:{port}"))).collect()
 }
 
-/// A member that is started with these addresses. The first one bootstraps the cluster.
+/// Starts a member with these peer addresses. Node 1 bootstraps the cluster.
 async fn start(dir: &Path, id: u64, peers: &Addresses) -> Node<Numbers> {
     run::<Raft>(dir, id, &[1], Tcp::bind(id, peers).await.unwrap())
 }
@@ -46,13 +46,13 @@ fn run<E: Engine>(dir: &Path, id: u64, initial_members: &[u64], transport: Tcp) 
     node.storage(FileLog::open_with(dir.join(id.to_string()), log).unwrap())
         .transport(transport)
         .engine::<E>()
-        // The last member to stop waits half as long for another to take over.
+        // The last member to stop waits half of this timeout for a leadership transfer.
         .options(Options { request_deadline: Duration::from_secs(2), ..Options::default() })
         .start()
         .unwrap()
 }
 
-/// Asks until it is done: on a busy machine a request may take longer than its deadline.
+/// Retries `ask` until it succeeds. On a loaded machine a request may time out.
 async fn done<T>(ask: impl AsyncFn() -> Result<T, Error>) -> T {
     loop {
         match ask().await {
@@ -62,7 +62,7 @@ async fn done<T>(ask: impl AsyncFn() -> Result<T, Error>) -> T {
     }
 }
 
-/// Three members whose addresses are in the log: the initial member was replaced.
+/// Bootstraps node 1 and replaces it by nodes 2 to 4, whose addresses are therefore in the log.
 async fn replaced(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
     let initial_member = start(dir, 1, at).await;
     done(async || initial_member.propose(1).await).await;
@@ -102,7 +102,7 @@ async fn a_cluster_serves_again_after_all_its_machines_have_moved() {
     assert_eq!(numbers, BTreeSet::from([1, 2, 3, 4]));
 }
 
-/// Initial members that are started with these addresses. Returns once the log of each has them.
+/// Starts the initial members with these addresses. Returns once each log has all addresses.
 async fn founded<E: Engine>(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
     let mut members = Vec::new();
     for id in at.keys() {
@@ -119,7 +119,7 @@ async fn founded<E: Engine>(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
     members
 }
 
-/// No initial member was added or moved, so no operator has given its address to the cluster.
+/// No admin request has supplied the addresses of the initial members, so the members must record them on their own.
 async fn initial_members_need_no_list_after_their_first_start<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let served = async {

@@ -1,4 +1,4 @@
-//! Real data moves from one engine to another, and back.
+//! Migration of a cluster's data from one engine to another, and back.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ fn start<E: Engine>(dir: &Path) -> [Node<Ledger>; 3] {
     [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &Options::default()))
 }
 
-/// Writes these numbers, has node 1 take a snapshot of everything, and stops all. The last entry written.
+/// Writes `numbers`, takes a snapshot on node 1, and stops all nodes. Returns the index of the last write.
 async fn write_and_stop(nodes: [Node<Ledger>; 3], numbers: std::ops::Range<u64>) -> Index {
     let mut last = Index::ZERO;
     for count in numbers {
@@ -59,7 +59,7 @@ async fn a_ledger_moves_from_raft_to_multi_paxos_and_back() {
     holds(&nodes, 40).await;
     let later = write_and_stop(nodes, 40..80).await;
     assert!(later > covered, "indexes continue");
-    // What is moved is there after a restart too.
+    // The migrated data survives a restart.
     let nodes = start::<MultiPaxos>(paxos.path());
     holds(&nodes, 80).await;
     write_and_stop(nodes, 80..81).await;

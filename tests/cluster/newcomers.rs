@@ -1,4 +1,4 @@
-//! New nodes over TCP that were given the address of one member only.
+//! Nodes that join over TCP with the address of only 1 member.
 
 use futures::future::try_join_all;
 use quorate::engine::Engine;
@@ -8,7 +8,7 @@ use quorate::{Node, Status, Tcp};
 
 use crate::ledger::{Ledger, number};
 
-/// A node refuses unknown nodes, and a new node has no log yet with the others' addresses.
+/// A node refuses unknown peers, and a new node has no log yet that contains the addresses of the other members.
 pub(crate) async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
     let mut listeners = try_join_all((1..=4).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let address = |listener: &TcpListener| listener.local_addr().to_string();

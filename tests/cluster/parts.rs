@@ -1,4 +1,4 @@
-//! Parts of a node that work until the test makes them fail: by a panic, or by blocking on the runtime.
+//! Fault injection: wrappers that make a node's log, transport, clock or engine panic or misbehave on demand.
 
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ use quorate::transport::{
 };
 use quorate::{NodeId, StartError};
 
-/// Which part is to panic from now on.
+/// The operation at which a fault is injected. The fault is a panic unless the variant documents another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum Part {
@@ -32,32 +32,32 @@ pub(crate) enum Part {
     TransportEvent,
     Clock,
     Timer,
-    /// Whatever is done to a snapshot.
+    /// Any operation of the snapshot storage.
     Snapshots,
-    /// What is done to one that goes to a peer.
+    /// Reading a chunk of a snapshot, as for sending it to a peer.
     SnapshotSent,
-    /// What is done to one that comes from a peer.
+    /// Starting to receive a snapshot from a peer.
     SnapshotReceived,
     Engine,
-    /// This one does not panic: pieces of snapshots go nowhere.
+    /// No panic: the transport drops snapshot chunks.
     Bulk,
-    /// Nor does this one: timers fire only for deadlines in the near future.
+    /// No panic: timers fire only for deadlines within [`NEAR_FUTURE`].
     FarTimers,
 }
 
 const NEAR_FUTURE: Duration = Duration::from_millis(20);
 
-/// Shared by the parts of one node, and the test.
+/// The fault state that a test shares with the [`Faulty`] components of 1 node.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Fuse {
     part: Arc<AtomicU8>,
-    /// Snapshots need the runtime.
+    /// True if each snapshot operation awaits a timer of the runtime.
     needs_runtime: bool,
-    /// Snapshots that are open for reading.
+    /// The number of snapshots that are open for reading.
     pub(crate) open: Arc<AtomicUsize>,
-    /// A peer that the transport is to report as out of reach; 0 for none.
+    /// The ID of a peer that the transport reports as unreachable at its next poll; 0 for none.
     pub(crate) lost: Arc<AtomicU64>,
-    /// The time at which the clock has stopped. Its timers fire no more.
+    /// The time at which the clock is frozen. Once it is set, no timer fires.
     pub(crate) stopped_at: Arc<OnceLock<Time>>,
 }
 
@@ -66,7 +66,7 @@ impl Fuse {
         self.part.store(part as u8, Ordering::SeqCst);
     }
 
-    /// One whose snapshots need the runtime.
+    /// Returns a switch that makes each snapshot operation await a timer of the runtime.
     pub(crate) fn on_runtime() -> Self {
         Self { needs_runtime: true, ..Self::default() }
     }
@@ -87,7 +87,7 @@ impl Fuse {
     }
 }
 
-/// A log, a transport, a clock or an engine with a fuse.
+/// A log, transport, clock or engine that is controlled by a [`FaultSwitch`].
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Fused<T>(pub(crate) T, pub(crate) Fuse);
 
@@ -121,7 +121,6 @@ impl<L: LogStorage> LogStorage for Fused<L> {
     }
 }
 
-/// The snapshots of such a log. They may need the runtime: then each call waits for one of its timers.
 #[async_trait::async_trait]
 impl SnapshotStorage for Fused<Box<dyn SnapshotStorage>> {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {

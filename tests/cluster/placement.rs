@@ -1,4 +1,4 @@
-//! Where a state machine runs: on the node's task while it is quick, otherwise on a thread.
+//! Placement of a state machine: inline on the node's task while it applies quickly, otherwise on a thread.
 
 use std::ops::Range;
 use std::thread;
@@ -10,16 +10,16 @@ use quorate::{ApplyContext, Node, NodeConfig, StateMachine, snapshot_with_serde}
 use serde::{Deserialize, Serialize};
 use tests::nodes::lone_node;
 
-/// Counts its commands. Each says for how many milliseconds it takes.
+/// A state machine that counts commands. Each command is a number of milliseconds to sleep.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Sleeper(u64);
 
-/// The counts at which it may block.
+/// The counts at which [`Sleeper`] reports that it may block.
 const BLOCKING: Range<u64> = 1 << 40..(1 << 40) + 1000;
 
 impl StateMachine for Sleeper {
     type Command = u64;
-    /// The count, and the thread that did it.
+    /// The count, and the ID of the thread that applied the command.
     type Response = (u64, String);
 
     fn apply(&mut self, _: ApplyContext, ms: u64) -> (u64, String) {
@@ -39,7 +39,7 @@ fn start<E: Engine>(sleeper: Sleeper, config: NodeConfig) -> Node<Sleeper> {
     lone_node("sleeper", sleeper).engine::<E>().config(config).start().unwrap()
 }
 
-/// Returns options with this heartbeat. A batch on the node's task may take half of it.
+/// Returns a configuration with this heartbeat interval. An inline batch may take half of the interval.
 fn with_heartbeat(heartbeat: Duration) -> NodeConfig {
     let config = NodeConfig::default().heartbeat(heartbeat).request_timeout(heartbeat * 100);
     config.election_timeout_min(heartbeat * 2).election_timeout_max(heartbeat * 2)

@@ -1,4 +1,4 @@
-//! Reads of every level.
+//! Reads at every [`ReadLevel`].
 
 use std::any::Any;
 use std::time::{Duration, Instant};
@@ -51,7 +51,7 @@ pub(crate) async fn a_read_of_an_entry_that_does_not_come_ends_at_its_deadline<E
     assert!(matches!(never, Err(Error::NoLeader { .. })), "{never:?}");
 }
 
-/// A follower that is cut off: which reads it may still answer, and which it refuses.
+/// A partitioned follower serves stale reads until its state is older than `max_lag`.
 pub(crate) async fn a_node_cut_off_answers_stale_reads_until_its_state_is_too_old<E: Engine>() {
     let network = LocalNetwork::new();
     let nodes = on_network::<E>(&network, &Options::default());
@@ -89,7 +89,7 @@ pub(crate) async fn a_node_cut_off_answers_stale_reads_until_its_state_is_too_ol
     assert_eq!(seen, 3, "a state that is young enough has seen the write");
 }
 
-/// Options by which the engine's leader holds a lease.
+/// Returns an engine configuration with leader leases enabled.
 #[allow(unused_variables, reason = "not every engine is compiled in")]
 fn with_leases<E: Engine>() -> E::Options {
     let mut options = E::Options::default();
@@ -105,7 +105,7 @@ fn with_leases<E: Engine>() -> E::Options {
     options
 }
 
-/// Cut off from the others, a leader cannot confirm that it still leads. Reads that it answers then are answered from its lease.
+/// A partitioned leader cannot confirm its leadership with a quorum, so any read that it serves relies on its lease.
 pub(crate) async fn a_leader_that_is_cut_off_answers_from_its_lease<E: Engine>() {
     let network = LocalNetwork::new();
     let start = |id: u64| -> Node<Ledger> {
@@ -114,7 +114,7 @@ pub(crate) async fn a_leader_that_is_cut_off_answers_from_its_lease<E: Engine>()
     };
     let nodes = [1, 2, 3].map(start);
     let moment = Duration::from_millis(300);
-    // On a busy machine the lease may have run out before the read comes.
+    // On a loaded machine the lease may expire before the read.
     for _ in 0..20 {
         while nodes[0].propose(number(1)).await.is_err() {}
         let Some(leader) = nodes.iter().find(|node| node.status().role == Role::Leader) else { continue };

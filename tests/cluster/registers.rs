@@ -1,4 +1,4 @@
-//! Registers on files: a node loses its disk, and comes back with what the others hold.
+//! Paxos registers on real nodes: disk loss, full disks, and the validation of options.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -42,14 +42,14 @@ async fn a_node_that_lost_its_disk_comes_back_with_what_the_others_hold() {
     assert!(alone.to_string().ends_with("node 3 has not answered; start it"), "{alone}");
 
     let three = start(&network, dir.path(), 3, all).await.unwrap();
-    // So many that the journal is written anew in between.
+    // Enough changes that the journal is rewritten.
     for number in 0..5000 {
         one.change("count", Change::Put(number.to_string().into())).await.unwrap();
     }
     stop(three, dir.path(), 3).await;
     one.change("a", Change::Put("kept".into())).await.unwrap();
 
-    // Only node 1 remembers, and it is away: the nodes that forgot answer nothing.
+    // Only node 1 has the value, and node 1 is down. So the other nodes must not serve reads.
     stop(two, dir.path(), 2).await;
     std::fs::remove_dir_all(dir.path().join("2")).unwrap();
     stop(one, dir.path(), 1).await;
@@ -71,7 +71,7 @@ async fn a_node_that_lost_its_disk_comes_back_with_what_the_others_hold() {
     assert_eq!(two.read("a").await.unwrap().value, Some("kept".into()), "it is known by its new disk");
 }
 
-/// A log on a disk that the test controls.
+/// An in-memory log that the test can make full, or make panic.
 struct Told {
     log: MemoryLog,
     does: Arc<AtomicU8>,
@@ -141,7 +141,7 @@ const RETRY_MAX: Duration = Duration::from_secs(600);
 async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
     let mut options = Vec::new();
     let _ = RegistersConfig::default().choose(&mut |option, range| {
-        // Nodes that repeat a lost message after a year serve no request before.
+        // With a retry interval of a year, a lost message would stall requests for a year.
         let most = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
         options.extend([(option, *range.start()), (option, most)]);
         None
@@ -163,7 +163,7 @@ async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
             });
             nodes.push(Registers::start(config, log, transport, clock.clone()).await.unwrap());
         }
-        // The first node has asked for the others before they were there.
+        // The first node contacted its peers before they started, so wait for its retry.
         tokio::time::sleep(RETRY_MAX * 2).await;
         for (node, version) in nodes.iter().zip(1..) {
             let changed = node.change("a", Change::Put("b".into())).await;
@@ -205,7 +205,7 @@ async fn a_full_disk_and_the_end_of_a_node_are_reported() {
     assert_eq!(&*why, "a part of it panicked: the disk has fallen out");
 }
 
-/// Two keepers of different clusters at each other's addresses: neither would find a majority, and both say why.
+/// Nodes of 2 different clusters have each other's addresses. Neither finds a majority, and both report the reason.
 #[cfg(feature = "tcp")]
 #[tokio::test]
 async fn the_refusal_of_a_keeper_is_reported() {

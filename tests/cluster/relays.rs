@@ -1,5 +1,4 @@
-//! Which node sends snapshots: followers on behalf of their leader, and none to a member that is only a little behind.
-//! And what happens if the receiver fails in the middle.
+//! Snapshot transfer: delegation to a follower, failure of the sender or receiver, and no transfer to a member that lags only slightly.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,7 +14,7 @@ use quorate::{
 use serde::{Deserialize, Serialize};
 use tests::watched::Watched;
 
-/// Counts, and weighs three pieces of a snapshot.
+/// A counter with padding, so that its snapshot has at least 3 chunks.
 #[derive(Clone, Serialize, Deserialize)]
 struct Heavy {
     count: u64,
@@ -34,18 +33,18 @@ impl StateMachine for Heavy {
     snapshot_with_serde!();
 }
 
-/// Three nodes, of which followers are to send snapshots.
+/// A 3-node cluster that is configured to send snapshots from followers.
 struct Cluster {
     dir: tempfile::TempDir,
     network: LocalNetwork,
-    /// The pieces of snapshots that each has sent.
+    /// The number of snapshot chunks that each node has sent.
     pieces: [Arc<AtomicUsize>; 3],
-    /// After so many, a node is cut off.
+    /// The number of chunks that each node may send before the node `cut` is isolated.
     pieces_max: [Arc<AtomicUsize>; 3],
-    /// The node that is cut off; by default the sender.
+    /// The ID of the node to isolate; 0 for the sender.
     cut: Arc<AtomicU64>,
     nodes: [Option<Node<Heavy>>; 3],
-    /// So much log is kept behind a snapshot.
+    /// The bytes of log that are retained behind a snapshot.
     keep_bytes: u64,
 }
 
@@ -105,7 +104,7 @@ impl Cluster {
         self.pieces[id as usize - 1].load(Ordering::SeqCst)
     }
 
-    /// A member is away for so long that it needs a snapshot. The leader, and the follower that has one; and the third.
+    /// Stops a follower and writes until it needs a snapshot. Returns the IDs of the leader, the running follower and the stopped follower.
     async fn leave_one_behind(&mut self) -> (u64, u64, u64) {
         self.node(1).propose(1).await.unwrap();
         let leader = self.node(1).wait_for_leader().await.unwrap().0;
@@ -125,19 +124,19 @@ impl Cluster {
 pub(crate) async fn a_follower_a_little_behind_gets_no_snapshot<E: Engine>() {
     let cluster = Cluster::keeping::<E>(256 << 10);
     cluster.node(1).propose(1).await.unwrap();
-    // The first snapshot, of the given state, keeps no log. So all have what it holds before one falls behind.
+    // The first snapshot, of the initial state, retains no log. So every node must have that snapshot before one falls behind.
     for id in 1..=3 {
         assert_eq!(cluster.node(id).read(|heavy| heavy.count).await, Ok(1));
         cluster.node(id).take_snapshot().await.unwrap();
     }
     let leads = |id: u64| cluster.node(id).status().leader == Some(NodeId(id));
-    let behind = (1..=3).find(|id| !leads(*id)).unwrap_or(3); // without a leader each leads itself
+    let behind = (1..=3).find(|id| !leads(*id)).unwrap_or(3); // without a leader, each node names itself
     let writer = cluster.node(behind % 3 + 1);
     cluster.network.isolate(NodeId(behind));
     for _ in 0..100 {
         writer.propose(1).await.unwrap();
     }
-    // The others compact several times; the entries that it lacks are kept behind their snapshots.
+    // The other nodes compact several times, but retain the entries that the isolated node lacks.
     for id in (1..=3).filter(|id| *id != behind) {
         while cluster.node(id).take_snapshot().await.unwrap() < Index(80) {}
     }
@@ -156,8 +155,8 @@ pub(crate) async fn a_follower_sends_a_snapshot_and_the_leader_none<E: Engine>()
     cluster.node(away).propose(1).await.unwrap();
 }
 
-/// The snapshot of one member replaces the part that another had sent: two members' snapshots of one entry may have
-/// different bytes, so a part of one cannot be continued with the other.
+/// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of 2 members at the same index may differ in their
+/// bytes, so a transfer cannot resume from another sender.
 pub(crate) async fn the_leader_sends_when_its_follower_is_gone_midway<E: Engine>() {
     let mut cluster = Cluster::start::<E>();
     let (leader, follower, away) = cluster.leave_one_behind().await;
@@ -165,7 +164,7 @@ pub(crate) async fn the_leader_sends_when_its_follower_is_gone_midway<E: Engine>
     cluster.start_node::<E>(away);
     let read = async || cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await;
     let seen = loop {
-        // The leader waits for a while before it gives the follower up.
+        // The leader sends the snapshot itself only after the delegation times out.
         if let Ok(seen) = read().await {
             break seen;
         }
@@ -178,13 +177,13 @@ pub(crate) async fn the_leader_sends_when_its_follower_is_gone_midway<E: Engine>
     assert_eq!(cluster.node(away).read(|heavy| heavy.count).await, Ok(102));
 }
 
-/// A node that restarts while it receives a snapshot gets only the rest.
+/// A node that restarts while it receives a snapshot gets only the remaining chunks.
 pub(crate) async fn a_restarted_receiver_resumes_where_it_was<E: Engine>() {
-    /// Of eleven.
+    /// The number of chunks, out of 11, that arrive before the restart.
     const PIECES: usize = 8;
     let mut cluster = Cluster::start::<E>();
     let (sender, other, away) = cluster.leave_one_behind().await;
-    cluster.stop(other).await; // so that only one is left to send
+    cluster.stop(other).await; // leaves only 1 possible sender
     cluster.cut.store(away, Ordering::SeqCst);
     cluster.pieces_max[sender as usize - 1].store(PIECES, Ordering::SeqCst);
     cluster.start_node::<E>(away);
@@ -196,7 +195,7 @@ pub(crate) async fn a_restarted_receiver_resumes_where_it_was<E: Engine>() {
     cluster.start_node::<E>(away);
     let read = async || cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await;
     while read().await != Ok((101, 5 << 19)) {}
-    // Three were lacking; the first may be asked for twice, and one go out again on a slow machine.
+    // 3 chunks were missing. The first may be requested twice, and a slow machine may resend another.
     let sent = cluster.sent(sender) - before;
     assert!(sent < PIECES, "{sent} pieces went out to one that had {PIECES}");
 }

@@ -1,4 +1,4 @@
-//! Nodes over TCP with files that stop and come back.
+//! Restarts of nodes over TCP, with logs in files.
 
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
@@ -21,7 +21,7 @@ pub(crate) async fn a_node_that_was_away_catches_up<E: Engine>() {
     assert_eq!(cluster.node(away).status().snapshot.0, 0, "a short absence needs no snapshot");
 }
 
-/// Snapshots after every 50 entries, and hardly any log behind them.
+/// Returns a configuration that takes a snapshot every 50 entries and retains 1,000 bytes of log.
 fn eager() -> Options {
     let compaction =
         CompactionPolicy { snapshot_every_entries: 50, keep_bytes: 1000, ..CompactionPolicy::default() };
@@ -40,9 +40,9 @@ pub(crate) async fn a_node_that_was_away_too_long_gets_a_snapshot<E: Engine>() {
     tests::wait_while(|| (1..=3).filter(|id| *id != away).any(|id| covered(id) < 300)).await;
     cluster.restart::<E>(away).await;
     assert_eq!(cluster.node(away).read(|ledger| ledger.0.len()).await, Ok(401));
-    tests::wait_while(|| cluster.node(away).status().snapshot.0 < 300).await; // the status follows a moment later
+    tests::wait_while(|| cluster.node(away).status().snapshot.0 < 300).await; // the status lags briefly
     cluster.node(away).propose(number(401)).await.unwrap();
-    // What came as a snapshot is there after a restart too.
+    // The received snapshot survives a restart.
     cluster.restart_all::<E>().await;
     let all: Vec<u64> = (0..=401).collect();
     assert_eq!(cluster.node(away).read(|ledger| ledger.0.clone()).await, Ok(all));
@@ -55,7 +55,7 @@ pub(crate) async fn the_log_is_trimmed_behind_snapshots<E: Engine>() {
     }
     tests::wait_while(|| cluster.node(1).status().snapshot.0 < 300).await;
     cluster.stop_all().await;
-    // What a new start has to read is what came after the last snapshots, not the whole history.
+    // A restart must read only the entries after the latest snapshots.
     let folder = cluster.dir.path().join("1");
     let mut log = FileLog::open(&folder).unwrap();
     let recovered = log.attach(&identity::<E>(1)).unwrap();

@@ -1,4 +1,4 @@
-//! A host that comes back on an older image of its disk. `tests/replica` has the cases of a single group.
+//! A host that restarts on an older image of its disk. `tests/replica` covers the cases of a single group.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +30,7 @@ async fn count_to(node: &Node<Sum>, sum: u64) {
 pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engine>() {
     let (network, directory) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let start = |id: u64, name: &str| {
-        // The storage cannot tell an image of a whole disk from the original.
+        // The storage cannot distinguish an image of a whole disk from the original.
         let config = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
         let logs = SharedFileLog::open_with_config(directory.path().join(name), config).unwrap();
         let host = Host::builder("shop", id).storage(logs).transport(network.transport(id));
@@ -46,7 +46,7 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     let third = start(3, "3");
     second.0.shutdown().await;
     count_to(&first.1, 5).await;
-    // The witness keeps what it has seen while its replica is quiescent.
+    // Node 1 must remember the durable state of node 3 even while its replica is quiescent.
     wait_while(|| E::CAPABILITIES.leader && first.0.resting(7).is_none()).await;
     third.0.shutdown().await;
 

@@ -1,4 +1,4 @@
-//! Disks that are full: requests are refused as not done, nothing stops, and service resumes by itself.
+//! Full disks: requests are refused without effect, no node stops, and service resumes when space is freed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::ledger::{Ledger, alone, member, number};
 use tests::stop;
 
-/// A log in files on a disk whose room the plan decides.
+/// Opens a file log whose free disk space `plan` controls.
 fn log_on(plan: &FaultPlan, dir: &Path) -> FileLog {
     let folder = Arc::new(RealFolder::open(dir).unwrap());
     let options = FileLogOptions { segment_bytes: 64 << 10, ..FileLogOptions::default() };
@@ -31,7 +31,7 @@ async fn until_room(node: &Node<Ledger>, value: u64) {
     }
 }
 
-/// Proposes large commands until the disk is full. Returns how many were answered.
+/// Proposes large commands until the disk is full. Returns the number of acknowledged commands.
 async fn fill(node: &Node<Ledger>) -> u64 {
     for count in 0..10_000 {
         match node.propose((count, vec![7; 4000])).await {
@@ -64,13 +64,13 @@ pub(crate) async fn a_full_disk_refuses_requests_and_takes_them_again_once_there
     node.shutdown().await;
 }
 
-/// Three members, of which one that does not lead, if any does, has a full disk.
+/// A 3-node cluster in which 1 follower has a full disk.
 struct Trio {
     nodes: [Node<Ledger>; 3],
     network: LocalNetwork,
-    /// Of the node whose disk is full.
+    /// The fault plan of the full disk.
     plan: FaultPlan,
-    /// The leader, the node whose disk is full, and the third: positions in `nodes`.
+    /// The positions in `nodes` of the leader, the node with the full disk, and the third node.
     roles: [usize; 3],
     _dir: tempfile::TempDir,
 }
@@ -95,8 +95,8 @@ impl Trio {
     }
 }
 
-/// Waits until the follower has written what is committed, or refuses entries. Entries that are under way by then must fit into
-/// a quarter of a segment, and of these small segments that is a few commands.
+/// Waits until the follower has written all committed entries, or refuses entries. The entries in flight at that time must fit into a
+/// quarter of a segment, which is only a few commands with these small segments.
 async fn keep_pace(follower: &Node<Ledger>) {
     let mut status = follower.watch();
     let refuses = |status: &Status| status.notes.iter().any(|note| note.contains("the reserve included"));
@@ -117,7 +117,7 @@ pub(crate) async fn a_full_disk_of_one_member_leaves_the_others_at_work<E: Engin
     stop(nodes.clone()).await;
 }
 
-/// What it is sent does not take the room of its votes.
+/// Replicated entries must not use up the space that is reserved for votes.
 pub(crate) async fn a_member_whose_disk_is_full_still_votes<E: Engine>() {
     let Trio { nodes, network, plan, roles: [leader, full, third], .. } = &Trio::start::<E>().await;
     network.isolate(*leader as u64 + 1);

@@ -1,4 +1,4 @@
-//! Commands in sessions: carried out once, however often and wherever they are asked for.
+//! Client sessions: a command is applied once, however often and on whichever node it is retried.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ async fn ask(node: &Node<Ledger>, op: SessionOp, command: u64) -> Result<(Index,
     }
 }
 
-/// Retries if the outcome is unknown: in a session that is harmless.
+/// Proposes a command, and retries while the outcome is unknown. A session makes the retry safe.
 async fn ask_until_answered(node: &Node<Ledger>, op: SessionOp, command: u64) -> Bytes {
     loop {
         match ask(node, op, command).await {
@@ -82,7 +82,7 @@ pub(crate) async fn answers_outlive_snapshots_and_restarts<E: Engine>() {
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     let answer = ask_until_answered(cluster.node(1), op, 7).await;
     for filler in 0..30 {
-        // What becomes of these does not matter.
+        // The outcome of these commands does not matter.
         let _ = cluster.node(2).propose(number(100 + filler)).await;
     }
     let mut status = cluster.node(3).watch();

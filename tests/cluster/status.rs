@@ -1,4 +1,4 @@
-//! What a node shows of itself, and when.
+//! Timely publication of a node's [`Status`].
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use tokio::time::timeout;
 use crate::ledger::{Ledger, in_memory, leader, number};
 use crate::parts::{Fuse, Fused, Part};
 
-/// Longer than anything here takes, on a machine that has much else to do.
+/// A timeout that suffices even on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Also if nothing comes after it: no heartbeat, and no other deadline that is further away.
+/// The status shows the last change even if no heartbeat or other distant timer fires afterwards.
 pub(crate) async fn the_last_change_shows_at_once<E: Engine>() {
     let clock = Fused(SystemClock::new(), Fuse::default());
     let node = lone_node("ledger", Ledger::default()).clock(clock.clone()).engine::<E>().start().unwrap();
@@ -28,7 +28,7 @@ pub(crate) async fn the_last_change_shows_at_once<E: Engine>() {
     }
 }
 
-/// Also those whose acknowledgement came after the entry was committed.
+/// The leader's status includes acknowledgements that arrive after the entry is committed.
 pub(crate) async fn an_idle_leader_shows_that_all_hold_its_log<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let leader = leader(&nodes).await;

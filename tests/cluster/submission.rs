@@ -1,4 +1,4 @@
-//! How proposals are batched into entries.
+//! Batching of proposals into entries.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub(crate) async fn writes_of_several_turns_share_an_entry<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
     let node = lone_node("gathering", Sink).storage(FileLog::open(folder.path()).unwrap());
     let node = node.engine::<E>().start().unwrap();
-    // A log may have synced before the node looks, and a turn may take long. Then writes do not wait.
+    // Writes are not batched if the log syncs before the node polls it, or if a poll is slow. So try repeatedly.
     let mut fewest = usize::MAX;
     for _ in 0..1000 {
         node.propose(Vec::new()).await.unwrap();

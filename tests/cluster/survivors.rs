@@ -1,4 +1,4 @@
-//! A majority of disks is lost for good, and a cluster is bootstrapped from a survivor.
+//! Unsafe recovery: a majority of disks is lost permanently, and a new cluster is bootstrapped from a surviving disk.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tests::stop;
 const OLD: &str = "ledger";
 const NEW: &str = "ledger-anew";
 
-/// Some entries are in a snapshot, and some behind it.
+/// Returns a configuration under which some entries are in a snapshot and some only in the log.
 fn options() -> Options {
     let compaction = CompactionPolicy { snapshot_every_entries: 20, ..CompactionPolicy::default() };
     Options { compaction, ..Options::default() }
@@ -26,7 +26,7 @@ fn log(dir: &Path, name: &str) -> FileLog {
     FileLog::open(dir.join(name)).unwrap()
 }
 
-/// A member of the old cluster.
+/// Starts a member of the old cluster.
 fn old<E: Engine>(network: &LocalNetwork, dir: &Path, id: u64) -> Node<Ledger> {
     start::<E>(network, OLD, id, &[1, 2, 3], log(dir, &id.to_string()))
 }
@@ -42,7 +42,7 @@ fn start<E: Engine>(
     node.engine::<E>().options(options()).start().unwrap()
 }
 
-/// Three members write these numbers, and all stop. What was answered, in order.
+/// Writes `numbers` on 3 members and stops them. Returns the ledger's contents.
 async fn write_and_stop<E: Engine>(dir: &Path, numbers: std::ops::Range<u64>) -> Vec<u64> {
     let network = LocalNetwork::new();
     let nodes = [1, 2, 3].map(|id| old::<E>(&network, dir, id));
@@ -50,7 +50,7 @@ async fn write_and_stop<E: Engine>(dir: &Path, numbers: std::ops::Range<u64>) ->
         nodes[count as usize % 3].propose(number(count)).await.unwrap();
     }
     let all = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
-    // Each disk holds what the reads showed; a follower's, moments later.
+    // A follower's disk may lag briefly. After a linearizable read it holds all entries.
     for node in &nodes {
         while node.read_at(quorate::ReadLevel::Linearizable, |_| ()).await.is_err() {}
     }
@@ -62,7 +62,7 @@ async fn survivor<E: Engine>(dir: &Path, id: u64) -> UnsafeRecovery<E, FileLog> 
     UnsafeRecovery::<E, _>::open(OLD, id, log(dir, &id.to_string())).await.unwrap()
 }
 
-/// Folders `new-1` and so on, from member 1's.
+/// Bootstraps a directory `new-ID` for each of `members` from the disk of node 1.
 async fn found<E: Engine>(dir: &Path, members: &[u64]) {
     let survivor = survivor::<E>(dir, 1).await;
     let members: Vec<NodeId> = members.iter().copied().map(NodeId).collect();
@@ -114,9 +114,9 @@ pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_former_members<E:
         joined.push(joining);
     }
     assert_eq!(one.members().await.unwrap().voters(), [1, 4, 5].map(NodeId));
-    // Two disks of the old cluster turn up after all, and one of them under a number that the new one has, too.
+    // Two members of the old cluster return.
     let back = [2, 3].map(|id| old::<E>(&network, dir.path(), id));
-    // They are a majority of what was: this is what no new name prevents.
+    // They are a majority of the old cluster, so they can commit. A new cluster name cannot prevent that.
     while back[0].propose(number(1000)).await.is_err() {}
     for count in 31..40 {
         one.propose(number(count)).await.unwrap();
@@ -126,7 +126,7 @@ pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_former_members<E:
     let refused = |node: &Node<Ledger>| {
         node.status().notes.iter().any(|note| note.contains("of cluster") && note.contains(NEW))
     };
-    tests::wait_while(|| !back.iter().any(refused)).await; // the status follows a moment later
+    tests::wait_while(|| !back.iter().any(refused)).await; // the status lags briefly
     assert_eq!(one.read(|ledger| ledger.0.clone()).await, Ok((0..40).collect()));
     one.shutdown().await;
 }
@@ -135,7 +135,7 @@ pub(crate) async fn the_survivor_that_lacks_less_is_found<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     write_and_stop::<E>(dir.path(), 0..30).await;
     {
-        // Member 3 misses the rest.
+        // Node 3 misses the remaining writes.
         let network = LocalNetwork::new();
         let nodes = [1, 2].map(|id| old::<E>(&network, dir.path(), id));
         for count in 30..60 {
@@ -152,7 +152,7 @@ pub(crate) async fn the_survivor_that_lacks_less_is_found<E: Engine>() {
     {
         assert!(said.contains(expected), "{said}");
     }
-    // It acts only if the loss of this disk is accepted by its id.
+    // The caller must accept the data loss by passing the `StoreId` of this disk.
     let new = NewCluster { name: NEW.to_owned(), members: vec![NodeId(3)] };
     let to = || (NodeId(3), log(dir.path(), "new-3"));
     let told = |error: Result<Ledger, quorate::StartError>| error.err().unwrap().to_string();

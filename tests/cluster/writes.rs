@@ -1,4 +1,4 @@
-//! Writes: taken by every node, answered in every case, in order.
+//! Proposals: ordering, size limits, the request budget, and completion in every case.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use tests::nodes::local_node;
 use crate::ledger::{Ledger, in_memory, leader, member, number};
 use crate::parts::{Fuse, Fused};
 
-/// What one member may make, the others take, whatever they may make themselves.
+/// The frame size limit applies to the frames that a member sends, not to those that it receives.
 pub(crate) async fn a_member_with_short_frames_takes_the_long_commands_of_others<E: Engine>() {
     let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let peers: Vec<_> = (1..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
@@ -68,7 +68,7 @@ pub(crate) async fn a_command_over_the_limit_is_refused_and_did_not_happen<E: En
     assert_eq!(nodes[1].propose((1, vec![0; 90])).await, Ok(1));
 }
 
-/// With other clients writing: nothing comes between the commands of a batch, and the answers are those to them.
+/// Under concurrent writes, the commands of a batch stay adjacent and get their own responses.
 pub(crate) async fn a_batch_stays_together<E: Engine>() {
     let nodes = in_memory::<E>(&Options { entry_bytes_max: 300, ..Options::default() });
     let mut batches = Vec::new();
@@ -114,14 +114,14 @@ pub(crate) async fn a_full_budget_is_busy_and_waiting_gets_through<E: Engine>() 
     let writes: Vec<_> = (0..50).map(|count| node.propose((count, vec![0; 1000]))).collect();
     let busy = node.try_propose((99, vec![0; 1000])).await;
     assert_eq!(busy, Err(Error::Busy { bytes_max: 4000 }));
-    // In the order in which they were asked for, whichever is polled first.
+    // Waiting requests are admitted in call order, not in poll order.
     let mut answers = join_all(writes.into_iter().rev()).await;
     answers.reverse();
     assert_eq!(answers, (1..=50).map(Ok).collect::<Vec<_>>());
     assert_eq!(node.try_propose((99, vec![0; 1000])).await, Ok(51));
 }
 
-/// A request as large as the whole budget gets in at once: nothing of it was left with those that ended before.
+/// A request as large as the whole budget is admitted at once, which proves that earlier requests released their shares.
 pub(crate) async fn requests_leave_all_their_room_however_they_end<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let [node, b, c] = in_memory::<E>(&small);
@@ -147,7 +147,7 @@ pub(crate) async fn requests_leave_all_their_room_however_they_end<E: Engine>() 
     assert_eq!(whole().now_or_never(), None, "it got in, and waits for a leader");
 }
 
-/// The task that sent the write does other work, which needs the node.
+/// The task that proposed the waiting write does not poll it, and sends another request to the node.
 pub(crate) async fn a_write_that_waits_for_room_and_is_left_alone_keeps_nobody_back<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let nodes = in_memory::<E>(&small);
@@ -159,7 +159,7 @@ pub(crate) async fn a_write_that_waits_for_room_and_is_left_alone_keeps_nobody_b
     assert_eq!(left_alone.await, Ok(2));
 }
 
-/// A task that waits for many writes keeps as many futures, and moves them.
+/// A task that awaits many writes stores and moves as many futures.
 pub(crate) async fn a_write_under_way_takes_little_room<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let write = nodes[0].propose(number(1));
@@ -174,14 +174,14 @@ pub(crate) async fn without_a_majority_nothing_is_acknowledged<E: Engine>() {
     c.shutdown().await;
     let error = a.propose(number(2)).await.unwrap_err();
     assert!(matches!(error, Error::NoLeader { .. } | Error::OutcomeUnknown { .. }), "{error:?}");
-    // Once it is known that no one leads, a request certainly does not happen.
+    // Once the node knows that there is no leader, a failed request certainly had no effect.
     let error = a.propose(number(3)).await.unwrap_err();
     assert!(!error.may_have_happened(), "{error:?}");
     let error = a.read(|ledger| ledger.0.len()).await.unwrap_err();
     assert!(matches!(error, Error::NoLeader { .. }), "{error:?}");
 }
 
-/// Also requests that wait for room, and all later ones.
+/// Shutdown also completes the requests that wait for budget, and all later requests.
 pub(crate) async fn shutting_down_answers_everyone<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let nodes = in_memory::<E>(&small);
@@ -206,7 +206,7 @@ pub(crate) async fn a_request_that_waits_for_room_fails_when_the_runtime_stops<E
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let within = runtime.enter();
-    // The others are not there.
+    // The other members do not run.
     let node = member::<E, _>(&LocalNetwork::new(), 1, MemoryLog::new(), &small);
     drop(within);
     let under_way = node.propose((0, vec![0; 3990]));

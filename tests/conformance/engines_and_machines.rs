@@ -1,4 +1,4 @@
-//! The suites for engines and for state machines, on ours, and on machines that break one promise each.
+//! The conformance suites for engines and state machines, on the built-in engines and on state machines that each violate 1 promise.
 
 use std::cell::Cell;
 
@@ -29,7 +29,7 @@ fn a_sum() {
     conformance::state_machine(Sum::default, commands);
 }
 
-/// Wrong in one way, and otherwise a sum.
+/// A sum with a bug that `how` selects: 1 is nondeterministic, 2 panics, and 3 omits state from its snapshot.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Wrong {
     how: u8,
@@ -74,7 +74,7 @@ fn a_broken_promise_of_the_state_machine_is_named() {
     }
 }
 
-/// The elements have the same type, so only a comparison shows that they are swapped.
+/// A command whose 2 fields are swapped by an encoding round trip. The fields have the same type, so only a comparison detects the swap.
 #[derive(Serialize, Deserialize)]
 struct Swapped(#[serde(skip_serializing)] u8, #[serde(skip_deserializing)] u8);
 

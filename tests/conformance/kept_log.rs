@@ -1,4 +1,4 @@
-//! [`KeptLog`]: a log that can be opened again within a test, correct unless it has a [`Flaw`].
+//! [`ReopenableLog`]: an in-memory log that a test can reopen, and that is correct unless it has a [`Flaw`].
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,55 +13,55 @@ use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStora
 
 use crate::broken::snapshots::{Shelf, ShelfFlaw};
 
-/// What is wrong with a [`KeptLog`].
+/// A deliberate bug in a [`ReopenableLog`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flaw {
     None,
-    /// Any node can attach it.
+    /// Any node can attach the log.
     TakesAnyone,
-    /// A store with a new number each time.
+    /// Each attach returns a new store ID.
     DrawsStoreAgain,
-    /// Two batches under way change places.
+    /// Swaps 2 batches in flight.
     SwapsBatches,
-    /// Reports what was never handed in.
+    /// Reports a write as durable that was never submitted.
     ReportsTooMuch,
-    /// A put removes the entries above, as an append would.
+    /// A put truncates the later entries, like an append.
     AppendsOnly,
-    /// A late put brings a compacted entry back.
+    /// A late put restores a compacted entry.
     Resurrects,
-    /// A hint alone is never written.
+    /// A batch that contains only hints is never written.
     LosesHints,
-    /// The newest batch waits for the next.
+    /// The newest batch is reported as durable, but is written only with the next batch.
     WritesLate,
-    /// Of a batch with several operations, the last is not written.
+    /// The last operation of a batch with several operations is not written.
     TearsBatches,
-    /// Half of a batch is visible before the other.
+    /// The first half of a batch is visible before the second half.
     ShowsHalves,
-    /// Reads whatever there is, however large.
+    /// A read ignores `bytes_max`.
     ReadsTooMuch,
-    /// Reads nothing if the first entry does not fit.
+    /// A read returns nothing if the first entry exceeds `bytes_max`.
     ReadsNothing,
-    /// Reports before it has written.
+    /// Reports a write as durable although the power has failed.
     SpeaksTooSoon,
-    /// Continues after a failure.
+    /// Accepts writes after a failure.
     GoesOn,
 }
 
-/// What outlives the log.
+/// The state that outlives a [`ReopenableLog`].
 #[derive(Default)]
 pub(crate) struct Disk {
     owner: Option<Identity>,
     stores: u64,
     batches: Vec<Batch>,
-    /// How many operations are left until the power fails.
+    /// The number of operations until the power fails.
     pub(crate) power: Option<u64>,
     pub(crate) shelf: Shelf,
-    /// Compacted entries that came back.
+    /// The compacted entries that [`Flaw::Resurrects`] has restored.
     resurrected: Vec<Entry>,
 }
 
 impl Disk {
-    /// One operation; `false` once the power has failed.
+    /// Counts 1 operation. Returns false once the power has failed.
     fn operate(&mut self) -> bool {
         match &mut self.power {
             None => true,
@@ -80,7 +80,7 @@ pub(crate) fn lock(disk: &SharedDisk) -> MutexGuard<'_, Disk> {
     disk.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A log on such a disk.
+/// A log on a [`SharedDisk`].
 pub(crate) struct KeptLog {
     disk: SharedDisk,
     memory: MemoryLog,
@@ -99,7 +99,7 @@ impl KeptLog {
         Self { disk, memory, flaw, shelf_flaw, waiting: Vec::new(), newest, compacted, failed: false }
     }
 
-    /// What becomes of a batch on its way to the disk.
+    /// Returns `batch` as modified by the log's flaw.
     fn flawed(&mut self, batch: Batch) -> Batch {
         let mut ops = Vec::new();
         let several = batch.ops().len() > 1;
@@ -128,7 +128,7 @@ impl KeptLog {
         ops.into_iter().collect()
     }
 
-    /// Writes what waits.
+    /// Writes the pending batches.
     fn write(&mut self) -> Result<(), StorageError> {
         let mut batches = std::mem::take(&mut self.waiting);
         if self.flaw == Flaw::SwapsBatches && batches.len() > 1 {
@@ -210,7 +210,7 @@ impl LogStorage for KeptLog {
         if late {
             let reported = self.newest;
             let batch = self.waiting[0].clone();
-            // Readers see it, the disk does not.
+            // Readers see the batch, but the disk does not have it.
             return Poll::Ready(self.memory.submit(WriteSeq(1), batch).map(|()| reported));
         }
         let beyond = u64::from(self.flaw == Flaw::ReportsTooMuch);
@@ -226,7 +226,7 @@ impl LogStorage for KeptLog {
     }
 }
 
-/// Reads a [`KeptLog`].
+/// The reader of a [`ReopenableLog`].
 #[derive(Clone)]
 pub(crate) struct KeptReader {
     disk: SharedDisk,

@@ -1,4 +1,4 @@
-//! The suites of the testkit, run on every backend of ours; and on backends that break one promise each, which the suites must name.
+//! The testkit's conformance suites, run on every built-in backend, and on deliberately broken backends that the suites must reject.
 
 mod broken;
 mod engines_and_machines;
@@ -10,7 +10,7 @@ use quorate::{FileLog, FileLogOptions, NodeId, Tcp, TcpOptions};
 use storage_file::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
 
-/// Small, so that a short sequence goes through many.
+/// A small segment size, so that a short test spans many segments.
 const SEGMENT_BYTES: u64 = 16 << 10;
 
 fn in_a_folder() -> impl FnMut() -> FileLog {
@@ -73,7 +73,7 @@ async fn over_tcp_with(secure: impl Fn(NodeId, Tcp) -> Tcp) -> [Tcp; 3] {
         listeners.push((node, Tcp::listen("127.0.0.1:0").await.expect("a free port")));
     }
     let peers: Vec<_> = listeners.iter().map(|(node, listener)| (*node, listener.local_addr())).collect();
-    // Smaller queues are filled sooner.
+    // Smaller queues fill sooner.
     let (data_queue_bytes_max, bulk_queue_bytes_max) = (24 << 20, 24 << 20);
     let options = TcpOptions { data_queue_bytes_max, bulk_queue_bytes_max, ..TcpOptions::default() };
     let ends = listeners.into_iter();

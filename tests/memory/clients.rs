@@ -1,4 +1,4 @@
-//! What a client listener holds for clients that send much, read nothing, or vanish.
+//! Memory use of a client listener whose clients flood it, read no responses, or disappear.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -28,21 +28,21 @@ use crate::{
 
 const KIB: usize = 1 << 10;
 const CLIENTS: usize = 16;
-/// Each of the listener's two budgets: for requests, and for answers.
+/// The size of each of the listener's 2 budgets, for requests and for responses.
 const PORT_BYTES: usize = 4 * MIB;
 const REQUEST_BYTES: usize = 256 * KIB;
 const ANSWER_BYTES: usize = MIB;
-/// Of a connection, beside the budgets: the beginning of its next request, and the tasks of those under way.
+/// The allowance per connection outside the budgets: the start of its next request, and the tasks of its requests in flight.
 const CONNECTION_BYTES: usize = 128 * KIB;
 const MAY_BYTES: usize = BUDGETS_BYTES + CONSTANT_BYTES + 2 * PORT_BYTES + CLIENTS * CONNECTION_BYTES;
-/// Their answers together are far more than may be held.
+/// A number of queries whose responses together far exceed the memory limit.
 const QUERIES: usize = 128;
 const NEVER: Duration = Duration::from_secs(3600);
 const HELLO: &[u8] = b"qrclnt01\x07weights";
 
-/// The queries that were answered. One test runs at a time.
+/// The number of executed queries. Only 1 test runs at a time.
 static ANSWERED: AtomicUsize = AtomicUsize::new(0);
-/// The most that was held when one was answered. A node answers many in a row, and no other task looks meanwhile.
+/// The peak heap use, sampled at each query. A node executes many queries in a row, and no other task can sample meanwhile.
 static MOST_HELD: AtomicUsize = AtomicUsize::new(0);
 
 impl Queryable for Weight {
@@ -56,7 +56,7 @@ impl Queryable for Weight {
     }
 }
 
-/// Answers each command with more than a session remembers.
+/// A state machine whose responses are larger than a session caches.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Verbose;
 
@@ -68,7 +68,7 @@ impl StateMachine for Verbose {
         self.query(command)
     }
 
-    // On the node's task, no other task runs between two commands.
+    // On the node's task, no other task runs between 2 commands.
     snapshot_with_serde!(nonblocking);
 }
 
@@ -82,7 +82,7 @@ impl Queryable for Verbose {
     }
 }
 
-/// The first of these members, with a client listener. The others do not run.
+/// Node 1 of a cluster, with a client listener. The other members do not run.
 struct Member<S: Queryable = Weight> {
     node: Node<S>,
     port: ClientListener,
@@ -90,7 +90,7 @@ struct Member<S: Queryable = Weight> {
 }
 
 impl<S: Queryable + Default> Member<S> {
-    /// The listener gives a client up after `patience`.
+    /// Starts the node. The listener disconnects an idle or stalled client after `client_timeout`.
     async fn start<E: Engine>(members: u64, patience: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = FileLog::open_with_config(dir.path(), FileLogConfig::default().segment_bytes(MIB as u64));
@@ -108,7 +108,7 @@ impl<S: Queryable + Default> Member<S> {
 }
 
 impl Member {
-    /// A request or an answer that kept its share of a budget would leave no room for these.
+    /// Sends a large query with a large response, which fails if an earlier request has leaked its share of a budget.
     async fn serves_a_new_client(&self) {
         let members = Remote::members("weights", [(1_u64, self.port.local_addr().to_string())]);
         let config = ClientConfig::default().deadline(Duration::from_secs(120));
@@ -118,7 +118,7 @@ impl Member {
     }
 }
 
-/// A request as `docs/wire-format.md` describes it. The tests send the same one again and again, so that their own memory does not count.
+/// Encodes a request as in `docs/wire-format.md`. The tests resend the same buffer, so that their own memory does not count.
 fn frame(kind: u8, head: &[u8], bytes: usize) -> Vec<u8> {
     let contents = [&[0; 8], &[kind][..], head, &vec![7; bytes]].concat();
     let bit = |crc: u32, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
@@ -128,12 +128,12 @@ fn frame(kind: u8, head: &[u8], bytes: usize) -> Vec<u8> {
     [&(contents.len() as u32).to_le_bytes()[..], &crc32c.to_le_bytes(), &contents].concat()
 }
 
-/// A linearizable one.
+/// Encodes a linearizable query.
 fn query(bytes: usize) -> Vec<u8> {
     frame(2, &[1, 0, 0, 0, 0, 0, 0, 0, 0], bytes)
 }
 
-/// The first one of a new session. Each repetition goes through the log.
+/// Opens a session, and encodes its first command. Each repetition of the command goes through the log.
 async fn command<S: StateMachine>(node: &Node<S>, bytes: usize) -> Vec<u8> {
     let opened = node.propose_in_session(SessionOp::Open { idle_max_ms: u64::MAX }, Bytes::new()).await;
     let Ok((_, SessionAnswer::Opened(session))) = opened else { panic!("{opened:?}") };
@@ -142,11 +142,10 @@ async fn command<S: StateMachine>(node: &Node<S>, bytes: usize) -> Vec<u8> {
     frame(1, &head, bytes)
 }
 
-/// Clients send these requests for as long as the listener takes them, and read nothing. They vanish when `enough` is done. Returns the
-/// most that was held meanwhile.
+/// Sends `requests` repeatedly from many clients that read nothing, until `enough` completes. Returns the peak heap use in bytes.
 async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough: impl Future) -> usize {
     let send = async || {
-        // On a busy machine a client may pause within a request, for which the listener disconnects it.
+        // On a loaded machine a client may pause within a request, and the listener then disconnects the client.
         loop {
             let mut stream = TcpStream::connect(address).await.unwrap();
             let _ = stream.write_all(HELLO).await;
@@ -165,12 +164,12 @@ async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough:
     most.await.max(MOST_HELD.load(Relaxed))
 }
 
-/// Whether it comes true before even a busy machine has had enough time.
+/// Waits up to 120 s for `is_true`. Returns false on timeout.
 async fn until(is_true: impl Fn() -> bool) -> bool {
     timeout(Duration::from_secs(120), tests::wait_while(|| !is_true())).await.is_ok()
 }
 
-/// Queues and tables of the node and of the runtime keep the size that they have grown to.
+/// The allowance for queues and tables of the node and the runtime, which keep their grown capacity.
 const KEPT_BYTES: usize = 256 * KIB;
 
 async fn until_all_is_given_back(before: usize) {
@@ -201,7 +200,7 @@ async fn answers_that_nobody_reads_stay_within_their_budget<E: Engine>() {
     let member = <Member>::start::<E>(1, NEVER).await;
     write(&member.node, 1).await;
     let large = [command(&member.node, REQUEST_BYTES).await, query(REQUEST_BYTES)].concat();
-    // Many of these are under way at once, and are answered together.
+    // Many small queries are in flight at once, and are executed together.
     let small = query(1).repeat(QUERIES / 4);
     let before = held_bytes();
     for (what, requests) in [("large requests", &large), ("small requests", &small)] {
@@ -226,7 +225,7 @@ async fn large_answers_to_the_commands_of_one_entry_stay_within_their_budget<E: 
     member.node.shutdown().await;
 }
 
-/// Clients that have come to a halt: before the greeting, after it, within a request, and with answers that they do not read.
+/// Opens connections that stall before the handshake, after the handshake, within a request, or with unread responses.
 async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
     let half = [HELLO, &query(REQUEST_BYTES)[..32 * KIB]].concat();
     let unread = [HELLO, &query(1).repeat(QUERIES / CLIENTS)].concat();
@@ -234,7 +233,7 @@ async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
     while ANSWERED.load(Relaxed) < QUERIES {
         for said in [&[], HELLO, &half, &unread] {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            // On a busy machine the listener may have given it up already.
+            // On a loaded machine the listener may have closed the connection already.
             let _ = stream.write_all(said).await;
             clients.push(stream);
         }
@@ -245,7 +244,7 @@ async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
 
 async fn clients_that_vanish_give_everything_back<E: Engine>() {
     let _alone = ALONE.lock().await;
-    // A process that ends closes its connections. A machine that loses power does not, so a timeout has to.
+    // A process that exits closes its connections. After a power loss only a timeout closes them.
     for (closes, patience) in [(true, NEVER), (false, Duration::from_secs(1))] {
         let member = <Member>::start::<E>(1, patience).await;
         write(&member.node, 1).await;

@@ -1,4 +1,4 @@
-//! What a cluster holds in memory: what its budgets say, and a constant beside them, whatever is asked of it.
+//! Memory use of a cluster: under any load, the heap stays within the configured budgets plus a constant.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
@@ -34,12 +34,12 @@ use tokio::time::timeout;
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const MIB: usize = 1 << 20;
-/// Of each node: entries in memory, entries being applied, requests, and what is on its way to each of two peers.
+/// The sum of a node's budgets: the entry cache, the apply queue, requests, and entries in flight to each of 2 peers.
 const BUDGETS_BYTES: usize = (1 + 1 + 2 + 2) * MIB;
-/// Of each node, beside its budgets: buffers of sockets and files, frames that were read and not yet taken in, its tasks.
+/// A node's allowance outside its budgets: socket and file buffers, received frames that are not processed yet, and tasks.
 const CONSTANT_BYTES: usize = 8 * MIB;
 
-/// Adds up the bytes that were written, and keeps none.
+/// A state machine that sums the sizes of its commands, and stores no command.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Weight(usize);
 
@@ -84,13 +84,13 @@ async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
     nodes
 }
 
-/// What the process has asked for and not given back.
+/// Returns the bytes that the process has currently allocated.
 fn held_bytes() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
 
-/// Does this, and returns the most that was held meanwhile.
+/// Runs `work`, and returns the peak heap use in bytes, sampled every 2 ms.
 async fn most_held(work: impl Future<Output = ()>) -> usize {
     let (most, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
     let watch = async {
@@ -116,7 +116,7 @@ async fn write(node: &Node<Weight>, bytes: usize) {
     while node.propose(Raw(vec![7; bytes].into())).await.is_err() {}
 }
 
-/// What is counted is the process's, so one test runs at a time.
+/// Serializes the tests, because the allocator's statistics cover the whole process.
 static ALONE: Mutex<()> = Mutex::const_new(());
 
 async fn a_cluster_holds_what_its_budgets_say_and_a_constant<E: Engine>() {
@@ -137,7 +137,7 @@ async fn a_cluster_holds_what_its_budgets_say_and_a_constant<E: Engine>() {
     };
     check("small entries and many reads", most_held(small).await);
     let large = async |nodes: &[Node<Weight>]| {
-        // Together far more than may be held.
+        // Keep many large values in flight.
         for _ in 0..4 {
             join_all((0..8).map(|at| write(&nodes[at % nodes.len()], MIB - 64))).await;
         }
@@ -148,7 +148,7 @@ async fn a_cluster_holds_what_its_budgets_say_and_a_constant<E: Engine>() {
     join_all(nodes.iter().map(Node::shutdown)).await;
 }
 
-/// Keeps the bytes that were written, in pieces whose copies share them.
+/// A state machine that stores all commands. Its snapshots share the stored buffers.
 #[derive(Clone, Default)]
 struct Shelf(Vec<Bytes>);
 
@@ -189,10 +189,10 @@ impl Snapshot for Shelf {
 }
 
 const SHELF_BYTES: usize = 192 * MIB;
-/// A snapshot that is written, one that is read, a chunk of the backup, and what a node holds anyway.
+/// The allowance for a backup: a snapshot writer, a snapshot reader, a chunk of the backup, and the node's normal memory.
 const BACKUP_BYTES: usize = 16 * MIB;
 
-/// Moves a backup on, and continues it only when a write has been answered: after each of its mebibytes.
+/// Copies a backup to a file, and completes a write after each MiB.
 async fn move_between_writes(node: &Node<Shelf>, mut from: DuplexStream, to: &mut File) {
     while tokio::io::copy(&mut (&mut from).take(MIB as u64), to).await.unwrap() > 0 {
         node.propose(Raw(Bytes::from_static(b"small"))).await.unwrap();

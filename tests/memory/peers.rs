@@ -1,4 +1,4 @@
-//! What a cluster holds while one member stays connected and takes nothing in.
+//! Memory use of a cluster in which 1 member stays connected but stops processing frames.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -19,14 +19,14 @@ use crate::{
 };
 
 const MAY_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);
-/// What a node lets wait for its disk before it takes in no more frames.
+/// The bytes that a node queues for its disk before it stops accepting frames.
 const DISK_QUEUE_BYTES: usize = 64 * MIB;
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// Three members, of which the third can be made slow.
+/// A 3-node cluster in which node 3 can be made slow.
 struct Cluster {
     nodes: Vec<Node<Weight>>,
-    /// What the others send to the third goes over it.
+    /// The proxy for the connections to node 3.
     wire: Wire,
     disk_hangs: Arc<AtomicBool>,
     _dir: TempDir,
@@ -39,7 +39,7 @@ impl Cluster {
             (1_u64..).zip(listeners.iter().map(quorate::transport::TcpListener::local_addr)).collect();
         let (wire, dir) = (Wire::to(peers[2].1), tempfile::tempdir().unwrap());
         peers[2].1 = wire.address();
-        // A connection that the transport closed would give back what waits for it.
+        // Disable the silence timeout, because closing a connection would free its queues.
         let tcp = TcpConfig::default().silence_max(NEVER).inbox_bytes_max(MIB);
         let tcp = tcp.control_queue_bytes_max(MIB).data_queue_bytes_max(MIB).bulk_queue_bytes_max(MIB);
         let (disk_hangs, mut nodes) = (Arc::new(AtomicBool::new(false)), Vec::new());
@@ -61,16 +61,16 @@ impl Cluster {
         for node in &nodes {
             write(node, 1).await;
         }
-        // A slow leader would only be replaced.
+        // Node 3 must not lead, because a slow leader would just be replaced.
         while E::CAPABILITIES.leadership_transfer && nodes[0].status().leader == Some(NodeId(3)) {
             let _ = nodes[0].transfer_leadership(Some(NodeId(1))).await;
         }
         Self { nodes, wire, disk_hangs, _dir: dir }
     }
 
-    /// The first two members take large values, and the cluster holds at most so much meanwhile.
+    /// Writes large values on nodes 1 and 2, and asserts that the heap grows by less than `limit_bytes`.
     async fn write_within(&self, what: &str, may_bytes: usize) {
-        // A node that kept all that the slow member lacks would hold more than the whole cluster may.
+        // A node that buffered everything for the slow member would exceed the limit of the whole cluster.
         let written_bytes = may_bytes + 8 * MIB;
         let before = held_bytes();
         let most = most_held(async {
@@ -87,7 +87,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// After a failure, too, the log's thread has to end.
+    /// Unblocks the log's thread, so that it also exits after a failed test.
     fn drop(&mut self) {
         self.disk_hangs.store(false, Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Members whose wall clocks are wrong: no request waits for them, nothing expires early, and they log it.
+//! Members with wrong wall clocks: requests are not delayed, nothing expires early, and the member warns.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,7 +14,7 @@ use tests::engines::Needs;
 use tests::nodes::local_node;
 use tests::selected;
 
-/// Returns the log time at which each command was applied.
+/// A state machine that responds with the log time of each command.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Times(Vec<u64>);
 
@@ -30,7 +30,7 @@ impl StateMachine for Times {
     quorate::snapshot_with_serde!();
 }
 
-/// A machine whose wall clock is ahead by so many milliseconds.
+/// A clock whose wall time is ahead by an adjustable number of milliseconds.
 #[derive(Clone, Default)]
 struct Off(SystemClock, Arc<AtomicI64>);
 
@@ -78,7 +78,7 @@ impl Cluster {
         self.clocks[at].1.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// Writes through every member, and returns the log time of each write.
+    /// Writes through every member, and asserts that the log time is within 9 s of the real time.
     async fn write(&self) {
         for node in &self.nodes {
             let (time, real) = (node.propose(()).await.unwrap(), SystemClock::new().wall().0);
@@ -87,7 +87,7 @@ impl Cluster {
     }
 }
 
-/// With any leader: one whose clock is behind refuses no write, and one whose clock is ahead expires nothing early.
+/// A leader whose clock is behind refuses no write, and a leader whose clock is ahead expires nothing early.
 #[tokio::test]
 async fn a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right() {
     if !selected::can_take(
@@ -105,7 +105,7 @@ async fn a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right() {
     }
 }
 
-/// The same from the start of all members on, and without a leader.
+/// The clock is wrong from the start. This test also runs on an engine without a leader.
 #[tokio::test]
 async fn a_wrong_wall_clock_is_outvoted_from_the_first_entry_on() {
     for ahead_ms in [HOUR, -TEN_YEARS] {
@@ -127,7 +127,7 @@ async fn a_leader_whose_wall_clock_is_wrong_says_so_and_hands_over() {
         let cluster = Cluster::start();
         let wrong = cluster.leader().await;
         if one_is_gone {
-            // The member with the median clock, as the others know.
+            // Stop the member that the others know to have the median clock.
             let gone = (wrong + 1) % 3;
             cluster.set(gone, 400);
             tokio::time::sleep(Duration::from_secs(2)).await;
@@ -148,8 +148,7 @@ async fn a_leader_whose_wall_clock_is_wrong_says_so_and_hands_over() {
     }
 }
 
-/// A clock was ahead, and is corrected: log time continues all the same, though only a snapshot contains its latest
-/// value.
+/// A clock was ahead and is corrected. Log time keeps advancing, although only a snapshot contains its latest value.
 #[cfg(feature = "file")]
 #[tokio::test]
 async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {

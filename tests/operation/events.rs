@@ -1,4 +1,4 @@
-//! An election, a new leader, a stop: one clear line each. Nothing per entry.
+//! Log output: 1 line per event such as an election, no line per entry, and every line names its node.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -21,14 +21,14 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
-/// One event: its module, its level, the spans around it, and its text.
+/// A captured `tracing` event.
 #[derive(Clone, Debug)]
 struct Line {
-    /// The module.
+    /// The event's target, which is a module path.
     #[cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "the transport is asked for its lines"))]
     by: &'static str,
     level: Level,
-    /// With their fields, innermost first.
+    /// The enclosing spans with their fields, innermost first.
     spans: Vec<String>,
     text: String,
 }
@@ -37,10 +37,10 @@ struct Line {
 struct Journal(Arc<Mutex<Vec<Line>>>);
 
 impl Journal {
-    /// It gets what this thread logs, until the guard is dropped.
+    /// Captures the events of this thread until the guard is dropped.
     fn of_this_thread() -> (Self, DefaultGuard) {
         let journal = Self::default();
-        // With a single subscriber, another test's thread could switch a line off for all.
+        // With only 1 subscriber, another test's thread could disable a callsite for all threads.
         std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
         (journal.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(journal)))
     }
@@ -49,7 +49,7 @@ impl Journal {
         self.0.lock().unwrap().clone()
     }
 
-    /// Lines that people see: information and worse.
+    /// Returns the lines of level `INFO` or more severe.
     fn told(&self) -> Vec<Line> {
         self.lines().into_iter().filter(|line| line.level <= Level::INFO).collect()
     }
@@ -92,7 +92,7 @@ async fn leader_of(nodes: &[Node<Sum>]) -> usize {
     nodes.iter().position(|node| node.status().node == leader).unwrap()
 }
 
-/// Current thread: the journal is this thread's.
+/// Needs a current-thread runtime, because the capture is thread-local.
 #[tokio::test]
 async fn one_line_per_event_and_none_per_entry() {
     let test = "one_line_per_event_and_none_per_entry, those of leaders";
@@ -127,7 +127,7 @@ async fn one_line_per_event_and_none_per_entry() {
     }
 }
 
-/// How often this node logged that.
+/// Returns the number of lines of `node` that contain `words`.
 fn said(journal: &Journal, node: &Node<Sum>, words: &str) -> usize {
     let by = format!("node={} ", node.id());
     journal.told().iter().filter(|line| line.text.contains(words) && line.text.contains(&by)).count()
@@ -186,14 +186,14 @@ async fn each_line_says_whose_it_is_from_the_start_on() {
     }
 }
 
-/// A machine that has something to say whatever it is asked for, and on whichever thread.
+/// A state machine that logs when it applies a command, writes a snapshot or reads a snapshot.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Talkative {
     #[serde(with = "aloud")]
     applied: u64,
 }
 
-/// The form of a number in a snapshot, and a word about it.
+/// A serde adapter for `u64` that logs each call.
 mod aloud {
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -221,7 +221,7 @@ impl StateMachine for Talkative {
     quorate::snapshot_with_serde!();
 }
 
-/// The journal of all threads that have none of their own. Whose lines come there is not known by the thread.
+/// Returns the global capture, which receives the events of all threads without a thread-local capture, from all tests.
 fn journal_of_other_threads() -> Journal {
     static JOURNAL: LazyLock<Journal> = LazyLock::new(|| {
         let journal = Journal::default();
@@ -232,7 +232,7 @@ fn journal_of_other_threads() -> Journal {
     JOURNAL.clone()
 }
 
-/// Only this state machine logs this text.
+/// The global capture is shared, but only [`Talkative`] logs the texts that this test counts.
 #[tokio::test]
 async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
     let test = "what_is_said_on_other_threads_of_a_node_says_whose_it_is";
@@ -251,7 +251,7 @@ async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
         let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).start().unwrap());
         initial_member.add_learner(2, "").await.unwrap();
         initial_member.propose(()).await.unwrap();
-        // The snapshot may cover that one, so another follows once it is there.
+        // The snapshot may cover the first command, so propose another after the snapshot is installed.
         assert_eq!(joined.read(|machine| machine.applied).await, Ok(2));
         initial_member.propose(()).await.unwrap();
         for node in [&initial_member, &joined] {
@@ -278,7 +278,7 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
     use storage_file::faulty::{Failure, FaultPlan, Operation};
 
     let journal = journal_of_other_threads();
-    // One of these is the removal of the older snapshot.
+    // One of these operations removes the older snapshot.
     for nth in 1..8 {
         let plan = FaultPlan::default();
         let folder = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
@@ -289,12 +289,12 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
         node.take_snapshot().await.unwrap();
         node.propose(1).await.unwrap();
         plan.fail(Operation::Name, nth, Failure::Error(std::io::ErrorKind::PermissionDenied));
-        // Other operations that fail end it.
+        // A failure of another operation stops the node.
         let _ = node.take_snapshot().await;
         node.shutdown().await;
     }
     let mut told = journal.told();
-    // The journal also has the lines of other tests, whose files have no problems.
+    // The capture also has the lines of other tests, whose storage logs no warnings.
     told.retain(|line| line.by.contains("storage_file") && line.level <= Level::WARN);
     assert!(!told.is_empty(), "it has something to say");
     for line in told {
@@ -302,7 +302,7 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
     }
 }
 
-/// A node of another cluster dials two members repeatedly, and they dial it.
+/// A node of another cluster and 2 members dial each other repeatedly.
 #[cfg(feature = "tcp")]
 #[tokio::test]
 async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
@@ -323,7 +323,7 @@ async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
         })
         .collect();
     let of = |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
-    // The node and the peer of each log line.
+    // Returns the refused peer of each refusal that node `id` has logged.
     let refusals = |id| {
         let told = journal.told().into_iter().filter(|line| of(line, id)).map(|line| line.text);
         let ends = told.filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));

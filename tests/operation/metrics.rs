@@ -1,4 +1,4 @@
-//! Counts reach the facade, and are those that `docs/monitoring.md` lists.
+//! Nodes report their metrics through the `metrics` crate, and `docs/monitoring.md` lists exactly those metrics.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,7 +19,7 @@ use tests::selected;
 use tests::{imagined::Imagined, stop, sum::Sum};
 use tokio::time::sleep;
 
-/// The names in the first column of the table of metrics.
+/// Returns the metric names in `docs/monitoring.md`.
 fn documented() -> BTreeSet<String> {
     let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
     let section = page.split("\n## ").find(|section| section.starts_with("Metrics\n")).unwrap();
@@ -27,7 +27,7 @@ fn documented() -> BTreeSet<String> {
     rows.map(|row| row.split('`').next().unwrap().to_owned()).collect()
 }
 
-/// The sum of a counter over all nodes and labels.
+/// Returns the sum of a counter over all nodes and labels.
 fn total(snapshotter: &Snapshotter, name: &str) -> u64 {
     let counted = snapshotter.snapshot().into_vec().into_iter();
     let of_that_name = counted.filter(|(key, ..)| key.key().name() == name);
@@ -60,7 +60,7 @@ async fn what_is_counted_is_what_is_documented() {
     drop(snapshot);
 
     a.propose(1).await.unwrap();
-    // Taking a snapshot empties counters, so each is asked for once.
+    // A snapshot of the recorder resets all counters, so each check needs a new request.
     assert!(total(&snapshotter, "quorate_proposals_total") >= 1);
     a.propose(1).await.unwrap();
     assert!(total(&snapshotter, "quorate_writes_total") >= 2, "a majority wrote it");
@@ -77,7 +77,7 @@ async fn what_is_counted_is_what_is_documented() {
     assert_eq!(leaders.count(), 0, "a stopped node is no leader");
 }
 
-/// Records how often each counter was touched, like exporters that drop the others.
+/// A recorder that counts the increments by 0 of each counter. Some exporters drop counters that are not updated.
 #[derive(Default)]
 struct Touches(Mutex<Vec<(Key, Arc<Touched>)>>);
 
@@ -114,7 +114,7 @@ impl Recorder for Touches {
     }
 }
 
-/// Current thread: the recorder is this thread's.
+/// Needs a current-thread runtime, because the recorder is thread-local.
 #[tokio::test(start_paused = true)]
 async fn every_count_is_touched_though_nothing_happens() {
     const MINUTES: u64 = 5;

@@ -1,4 +1,4 @@
-//! [`Awaited`]: a state machine whose threads virtual time waits for.
+//! [`Awaited`]: a state machine that stops virtual time while its snapshot threads run.
 //!
 //! A node takes, writes and restores snapshots on real threads, which then wake it. If the system suspends such a thread in the middle
 //! of the wake-up, the node is marked as woken but not yet queued, and no timer can wake it. The runtime looks idle, virtual seconds
@@ -14,7 +14,7 @@ use quorate::{ApplyContext, StateMachine};
 use tests::sum::Sum;
 use tokio::runtime::Handle;
 
-/// A [`Sum`], or its snapshot. Virtual time stands still from when another thread works on it until that thread has ended.
+/// A [`Sum`] or its snapshot. When another thread uses the value, virtual time stops until that thread exits.
 pub(crate) struct Awaited<T = Sum> {
     inner: T,
     runtime: Handle,
@@ -22,7 +22,7 @@ pub(crate) struct Awaited<T = Sum> {
 }
 
 impl Awaited {
-    /// To be called on the one thread of a runtime.
+    /// Creates the state machine. Must be called on the thread of a current-thread runtime.
     pub(crate) fn new() -> Self {
         Self { inner: Sum::default(), runtime: Handle::current(), runtime_thread: thread::current().id() }
     }

@@ -1,5 +1,4 @@
-//! All values of options that pass their checks work: a cluster with them serves clients, and is quiet without
-//! requests.
+//! Every configuration that passes validation works: the cluster serves clients, and does little work when idle.
 
 mod awaited;
 mod members;
@@ -16,7 +15,7 @@ tests::on_every_engine! { tests::each:
     #[ignore = "takes long"] what_passes_the_check_does_no_harm,
 }
 
-/// Outside of their ranges these would undo each change of members, or fill the memory.
+/// Outside their ranges, these options would abort every membership change or exhaust the memory.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 #[tokio::test]
 async fn what_an_engine_cannot_work_with_keeps_its_node_from_starting() {

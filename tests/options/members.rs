@@ -1,4 +1,4 @@
-//! Clusters in virtual time: they serve writes, change their members, and are quiet without requests.
+//! Node and engine options, on clusters in virtual time. Each cluster serves writes, changes its membership, and does little when idle.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use tests::watched::Watched;
 
 const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
-/// What a cluster may do in a second of rest, besides its heartbeats.
+/// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats.
 const CALM_PER_SECOND: u64 = 20;
-/// Frames for each heartbeat: to every other member and back, and as many from members of an engine without a leader.
+/// The frames per heartbeat interval: a request and a response from each member to each other member, as without a leader.
 const FRAMES_PER_HEARTBEAT: u64 = 2 * INITIAL_MEMBERS * (INITIAL_MEMBERS - 1);
-/// How often a change of members is asked for until it is done.
+/// The maximum number of attempts at a membership change.
 const CHANGES_MAX: usize = 20;
-/// Small, because a log fills the segment that comes next with zeros.
+/// The segment size. It is small because the log zero-fills the next segment.
 const SEGMENT_BYTES: u64 = 16 << 10;
 
 struct Cluster<'a, E: Engine> {
@@ -36,9 +36,9 @@ struct Cluster<'a, E: Engine> {
     network: LocalNetwork,
     clock: Imagined,
     nodes: Vec<Node<Awaited>>,
-    /// It has the logs of all members, and counts their syncs.
+    /// The disk that holds the logs of all members, and counts their syncs.
     disk: SimulatedDisk,
-    /// What all members have done together.
+    /// The number of log writes of all members.
     writes: Arc<AtomicU64>,
     frames: Arc<AtomicU64>,
     written: u64,
@@ -61,7 +61,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
         Ok(cluster)
     }
 
-    /// Those beyond the initial members wait to be added.
+    /// Starts node `id`. A node that is not an initial member waits to be added.
     fn start(&mut self, id: u64) -> Result<(), String> {
         let (writes, frames) = (self.writes.clone(), self.frames.clone());
         let count_write = move |_: &_| {
@@ -86,7 +86,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
         Ok(())
     }
 
-    /// Writes on one node after the other.
+    /// Proposes `writes` commands round-robin, and checks the responses.
     async fn write(&mut self, writes: u64) -> Result<(), String> {
         for _ in 0..writes {
             self.written += 1;
@@ -100,7 +100,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
         Ok(())
     }
 
-    /// One joins, and another leaves. What has no known end is asked for again, as an operator does.
+    /// Adds a node and removes node 1. Retries each failed step, as an operator would.
     async fn replace_one(&mut self) -> Result<(), String> {
         let (new, old) = (INITIAL_MEMBERS + 1, 1);
         self.start(new)?;
@@ -122,7 +122,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
                     words.clear();
                     break;
                 }
-                sleep(self.options.timing.heartbeat * 10).await; // what was begun continues meanwhile
+                sleep(self.options.timing.heartbeat * 10).await; // a change in progress continues meanwhile
             }
             if !words.is_empty() {
                 return Err(format!("{step} fails: {words}"));
@@ -132,17 +132,17 @@ impl<'a, E: Engine> Cluster<'a, E> {
         Ok(())
     }
 
-    /// The syncs of files and folders so far: of logs, snapshots and what is kept beside them.
+    /// Returns the number of file and directory syncs so far, of logs, snapshots and metadata.
     fn syncs(&self) -> u64 {
         let counts = self.disk.counts();
         counts.syncs + counts.folder_syncs
     }
 
-    /// Without requests, little happens.
+    /// Checks that the idle cluster writes, syncs and sends little.
     async fn rest(&self) -> Result<(), String> {
         let heartbeat = self.options.timing.heartbeat;
         let rest = (heartbeat * 20).max(Duration::from_secs(1));
-        // What follows from the last write; and without a leader, members compare clocks for a while after a start.
+        // Let the last write settle. Without a leader, members also compare clocks for a while after a start.
         sleep(rest + self.options.timing.election_timeout_max * 3).await;
         let take_counts = || [&self.writes, &self.frames].map(|count| count.swap(0, Relaxed));
         take_counts();
@@ -164,7 +164,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
     }
 }
 
-/// Checks that a cluster with these options serves writes and changes of its members, and is quiet afterwards. Returns what fails.
+/// Checks that a cluster with these options serves writes and membership changes, and is idle afterwards. Returns the first failure.
 async fn tried<E: Engine>(options: &Options, engine: &E::Options) -> Result<(), String> {
     let mut cluster = Cluster::<E>::found(options, engine)?;
     cluster.write(WRITES).await?;
@@ -177,8 +177,8 @@ async fn tried<E: Engine>(options: &Options, engine: &E::Options) -> Result<(), 
     Ok(())
 }
 
-/// The options of an engine, each that has a range as `choose` says. Not the sizes of quorums: these must fit the members, and
-/// are refused at the start otherwise.
+/// Returns the engine's options, with each ranged option set by `choose`. Quorum sizes keep their defaults, because a node refuses sizes
+/// that do not fit the membership.
 #[allow(unused_variables, reason = "not every engine is compiled in")]
 fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
     let choose = &mut |option: &'static str, range| {
@@ -197,7 +197,7 @@ fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
     options
 }
 
-/// What goes wrong with these options, if anything does.
+/// Runs [`check_cluster`] in virtual time, and returns a description of the failure, if any.
 fn problem<E: Engine>(what: &str, options: &Options, engine: &E::Options) -> Option<String> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().start_paused(true).build().expect("a runtime");
@@ -207,7 +207,7 @@ fn problem<E: Engine>(what: &str, options: &Options, engine: &E::Options) -> Opt
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// Each option at either end of its range, with the default of all others as far as they fit.
+/// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults of other options.
 pub(crate) fn either_end_of_each_range_does_no_harm<E: Engine>() {
     let names = names(&mut |choose| {
         let _ = (Options::default().choose(choose), choose_for::<E>(choose));
@@ -226,7 +226,7 @@ pub(crate) fn either_end_of_each_range_does_no_harm<E: Engine>() {
     assert_none(&problems);
 }
 
-/// Several options at once, drawn by chance; what the check refuses is drawn again.
+/// Sets several options at once to random values. Draws again if validation rejects the values.
 pub(crate) fn what_passes_the_check_does_no_harm<E: Engine>() {
     let mut problems = Vec::new();
     for seed in seeds() {
@@ -243,7 +243,7 @@ pub(crate) fn what_passes_the_check_does_no_harm<E: Engine>() {
     assert_none(&problems);
 }
 
-/// Why a node does not start with these.
+/// Returns the error with which a node refuses to start with these options.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: Options, engine: E::Options) -> String {
     let node = tests::nodes::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);

@@ -1,4 +1,4 @@
-//! [`Meter`]: counts what a cluster does on real disks and sockets.
+//! [`IoCounter`]: counts a cluster's operations on real disks and sockets.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,14 +11,14 @@ use storage_file::faulty::{FaultPlan, Operation};
 use tests::proxy::Wire;
 use tests::watched::Watched;
 
-/// What all members and clients have done together.
+/// The totals over all members and clients.
 #[derive(Debug)]
 pub(crate) struct Counts {
     pub(crate) writes: u64,
-    /// Of files and of folders.
+    /// The syncs of files and directories.
     pub(crate) syncs: u64,
     pub(crate) frames: u64,
-    /// On all sockets. They show what a transport or a port sends by itself.
+    /// The bytes on all sockets, including those that a transport or a client listener sends on its own.
     pub(crate) bytes: u64,
     pub(crate) connections: u64,
 }
@@ -26,19 +26,19 @@ pub(crate) struct Counts {
 #[derive(Default)]
 pub(crate) struct Meter {
     disks: FaultPlan,
-    /// What `disks` and `relays` had counted when the counts were last taken.
+    /// The totals of `disks` and `relays` at the last call of `take`.
     taken: Mutex<[u64; 4]>,
     frames: Arc<AtomicU64>,
     relays: Vec<Wire>,
 }
 
 impl Meter {
-    /// A folder whose writes and syncs are counted.
+    /// Opens a directory whose writes and syncs are counted.
     pub(crate) fn folder(&self, path: &Path) -> Arc<dyn Folder> {
         self.disks.over(Arc::new(RealFolder::open(path).expect("a folder")))
     }
 
-    /// A transport whose frames are counted.
+    /// Wraps `transport` so that its frames are counted.
     pub(crate) fn transport<T: Transport>(&self, transport: T) -> impl Transport + use<T> {
         let frames = self.frames.clone();
         Watched(transport, move |_, _: &_| {
@@ -46,7 +46,7 @@ impl Meter {
         })
     }
 
-    /// An address that leads to `to`, and whose connections and bytes are counted.
+    /// Starts a proxy to `to` whose connections and bytes are counted. Returns the proxy's address.
     pub(crate) fn relay(&mut self, to: SocketAddr) -> String {
         let wire = Wire::to(to);
         let address = wire.address().to_string();
@@ -54,7 +54,7 @@ impl Meter {
         address
     }
 
-    /// What was counted since the last call.
+    /// Returns the counts since the last call.
     pub(crate) fn take(&self) -> Counts {
         let count = |operation| self.disks.count(operation);
         let [connections, bytes] = [0, 1].map(|at| self.relays.iter().map(|wire| wire.traffic()[at]).sum());

@@ -1,6 +1,5 @@
-//! Clusters over TCP, with their logs in files, whose members take clients at ports: whatever passes the checks of all these
-//! parts, clients are served, and without requests the cluster is quiet. Real sockets need real time, so many clusters run
-//! beside each other.
+//! Options of the TCP transport, the file log, the client listener and the client. With any valid values, a cluster serves clients and
+//! does little when idle. Real sockets need real time, so several clusters run concurrently.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::meter::Meter;
 use crate::values::{Choose, assert_none, ends};
 
-/// Counts the bytes it is given, and hands out as many as it is asked for.
+/// A state machine that counts the bytes of its commands. A query returns the count and a payload of the requested size.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Scales(u64);
 
@@ -45,7 +44,7 @@ impl Queryable for Scales {
     }
 }
 
-/// The options of everything between a client and the disks.
+/// The configurations of all components between a client and the disks.
 #[derive(Clone, Default, Debug)]
 struct Parts {
     tcp: TcpConfig,
@@ -54,13 +53,13 @@ struct Parts {
     client: ClientConfig,
 }
 
-/// Waits are given as the least of their range.
+/// 1 ms in nanoseconds. An option whose range starts at this value is a duration.
 const MILLISECOND: u128 = 1_000_000;
-/// A log fills the segment that comes next with zeros.
+/// The largest tested segment size. It is small because the log zero-fills the next segment.
 const SEGMENT_BYTES_MAX: u128 = 1 << 20;
 
-/// The ends that are tried here. Sockets need real time, and no machine is so fast that all goes well within a millisecond; so
-/// waits are tried at their longest only.
+/// Returns the values to test for an option. Durations are tested only at their maximum, because no machine reliably meets a timeout of
+/// 1 ms on real sockets.
 fn ends_of(option: &str, range: &RangeInclusive<u128>) -> Vec<u128> {
     let [least, next, most] = ends(option, range);
     match (option, *range.start()) {
@@ -70,7 +69,7 @@ fn ends_of(option: &str, range: &RangeInclusive<u128>) -> Vec<u128> {
     }
 }
 
-/// Of what has such options: one for each option and end, with the default of all others.
+/// Returns a named configuration for each option and each tested value, with defaults for all other options.
 fn variants<T: Default>(set: impl Fn(T, Choose<'_>) -> T) -> Vec<(String, T)> {
     let mut all = Vec::new();
     let _ = set(T::default(), &mut |option, range| {
@@ -84,12 +83,12 @@ fn variants<T: Default>(set: impl Fn(T, Choose<'_>) -> T) -> Vec<(String, T)> {
 }
 
 const MEMBERS: u64 = 3;
-/// Some of them at once, small ones and such as are counted as large.
+/// The sizes in bytes of the concurrent commands. Some count as small and some as large.
 const COMMANDS: [usize; 6] = [1, 70_000, 10, 100, 70_000, 1000];
 
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// A cluster of these parts serves a client and rests, unless a node refuses to start with them and says which option it is.
+/// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start because of the frame size.
 async fn tried<E: Engine>(parts: &Parts) -> Result<(), String> {
     let dir = tempfile::tempdir().expect("a folder");
     let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
@@ -123,7 +122,7 @@ async fn tried<E: Engine>(parts: &Parts) -> Result<(), String> {
     served
 }
 
-/// Takes commands, several at once, and answers what is asked.
+/// Executes concurrent commands and a query, and checks the query's result.
 async fn serves(client: &Client<Scales>) -> Result<(), String> {
     let loads = COMMANDS.map(|bytes| vec![0; bytes]);
     for answered in join_all(loads.iter().map(|load| client.execute(load))).await {
@@ -137,16 +136,16 @@ async fn serves(client: &Client<Scales>) -> Result<(), String> {
     Ok(())
 }
 
-/// What a cluster may do in a second of rest, besides its heartbeats.
+/// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats.
 const CALM_PER_SECOND: u64 = 20;
-/// Frames for each heartbeat: to every other member and back, and as many from members of an engine without a leader.
+/// The frames per heartbeat interval: a request and a response from each member to each other member, as without a leader.
 const FRAMES_PER_HEARTBEAT: u64 = 2 * MEMBERS * (MEMBERS - 1);
-/// Of a frame without entries, with what the transport adds.
+/// The size limit of a frame without entries, including the transport's overhead.
 const FRAME_BYTES_MAX: u64 = 128;
-/// A busy machine causes elections, so a cluster has this many seconds, of which one must be quiet.
+/// The number of seconds of which 1 must be idle. A loaded machine causes elections in the others.
 const RESTS_MAX: usize = 30;
 
-/// Without requests little happens, on the disks and on the sockets of members and of the client, which stays connected.
+/// Checks that disks and sockets are nearly idle without requests, while the client stays connected.
 async fn rests(meter: &Meter) -> Result<(), String> {
     let mut counts = meter.take();
     let seen = [counts.writes, counts.syncs, counts.frames, counts.bytes, counts.connections];
@@ -170,7 +169,7 @@ async fn rests(meter: &Meter) -> Result<(), String> {
 const AT_ONCE_MAX: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Two options at a time, one of the members' and one of the clients'.
+/// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its listener.
 fn clients_are_served_with_each_option_at_either_end_of_its_range<E: Engine>() {
     let clients = variants(|(port, client): (ClientListenerConfig, ClientConfig), choose| {
         (port.choose(choose), client.choose(choose))

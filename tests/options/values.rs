@@ -1,4 +1,4 @@
-//! The values that are tried: the ends of each range, and others drawn by chance.
+//! The option values to test: the bounds of each range, and random values.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use testkit::Random;
 
-/// Chooses the value of an option by its name and its range; or keeps the default.
+/// A callback that picks an option's value from its name and range. `None` keeps the default.
 pub(crate) type Choose<'a> = &'a mut dyn FnMut(&'static str, RangeInclusive<u128>) -> Option<u128>;
 
-/// Durations are drawn between these: a cluster that elects after a year serves no client before.
+/// The cap on heartbeat intervals and election timeouts. With an election timeout of a year, no client would be served for a year.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub(crate) const ENDS: [&str; 3] = ["least", "least but one", "most"];
 
-/// The least of a range, one more (for 0 often means never), and the most; waits as long as the test has patience for.
+/// Returns the minimum, the minimum plus 1 (0 often means "never"), and the maximum. [`WAIT_MAX`] caps the timing options.
 pub(crate) fn ends(option: &str, range: &RangeInclusive<u128>) -> [u128; 3] {
     let is_wait = ["heartbeat", "election_timeout_min", "election_timeout_max"].contains(&option);
     let most = if is_wait { WAIT_MAX.as_nanos().min(*range.end()) } else { *range.end() };
@@ -26,7 +26,7 @@ pub(crate) fn drawn(random: &mut Random, option: &str, range: &RangeInclusive<u1
     match random.below(4) {
         0 => least,
         1 => most,
-        // Any order of magnitude is as likely as another.
+        // Each order of magnitude is equally likely.
         _ => {
             let bits = u128::BITS - (most - least).leading_zeros();
             let upto = 1_u128.checked_shl(random.below(u64::from(bits) + 1) as u32).unwrap_or(u128::MAX);
@@ -35,7 +35,7 @@ pub(crate) fn drawn(random: &mut Random, option: &str, range: &RangeInclusive<u1
     }
 }
 
-/// The names of all options that have a range, of those that `of` chooses.
+/// Returns the names of the ranged options that `of` passes to its callback.
 pub(crate) fn names(of: &mut dyn FnMut(Choose<'_>)) -> BTreeSet<&'static str> {
     let mut names = BTreeSet::new();
     of(&mut |option, _| {
@@ -47,7 +47,7 @@ pub(crate) fn names(of: &mut dyn FnMut(Choose<'_>)) -> BTreeSet<&'static str> {
 
 const SEEDS: u64 = 25;
 
-/// Some seeds, and more for as long as `QUORATE_SECONDS` says.
+/// Returns [`SEEDS`] seeds, and more until `QUORATE_SECONDS` have passed.
 pub(crate) fn seeds() -> impl Iterator<Item = u64> {
     let seconds = std::env::var("QUORATE_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     let (begun, time) = (Instant::now(), Duration::from_secs(seconds.unwrap_or(0)));

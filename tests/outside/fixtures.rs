@@ -1,12 +1,12 @@
-//! A user's service: a workspace of its own that depends on quorate by path. It compiles and runs as it would for a
-//! user, and what a user forgets is a compiler message in English.
+//! Packages outside the workspace that depend on quorate by path. They build and run as for a user, and common mistakes produce clear
+//! compiler messages.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Runs cargo on a package in `fixtures/`, with the versions of our lock file and the artefacts of our target folder.
-/// One at a time, whatever runs the tests: else one would read the lock file that another is writing.
+/// Runs Cargo on a package in `fixtures/`, with the workspace's lock file and target directory.
+/// A file lock serializes the calls, so that no call reads a `Cargo.lock` that another is writing.
 fn cargo(package: &str, arguments: &[&str]) -> Output {
     let folder = fixture(package);
     let turn =
@@ -38,8 +38,7 @@ ada 700, grace 300, total 1000
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
 }
 
-/// Each program in `mistakes` forgets something. Its caption says so in lines `says: ...`, and the compiler must say the
-/// same.
+/// Each program in `mistakes` omits something. Its `says:` comment lines list the expected compiler messages.
 #[test]
 #[ignore = "builds quorate again"]
 fn what_is_forgotten_is_reported_in_english() {
@@ -64,7 +63,7 @@ fn what_is_forgotten_is_reported_in_english() {
     assert!(programs >= 6, "only {programs} mistakes were tried");
 }
 
-/// Else the mistakes could fail for another reason.
+/// Shows that the programs in `mistakes` do not fail because of their shared library.
 #[test]
 #[ignore = "builds quorate again"]
 fn what_is_not_forgotten_compiles() {
@@ -74,7 +73,7 @@ fn what_is_not_forgotten_compiles() {
     }
 }
 
-/// One dev-dependency and one call: the suite of the testkit tells its author which promise it breaks.
+/// The conformance suite needs 1 dev-dependency and 1 call, and names the promise that a custom storage breaks.
 #[test]
 #[ignore = "builds quorate again"]
 fn a_broken_storage_of_someone_else_is_reported_by_the_name_of_the_promise() {

@@ -1,5 +1,4 @@
-//! A new node that was given one member's address asks it for the others'; and addresses of members are recorded in the
-//! log.
+//! Address discovery by a new node that knows only 1 member, and the recording of member addresses in the log.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ const VERSION: u8 = 11;
 const MEMBERS_WANTED: u8 = 16;
 const MEMBERS: u8 = 17;
 
-/// Advances node 4, which waits to be added. Returns the kinds of frames that it sends, and its other outputs.
+/// Advances node 4, which waits to be added, to second `at`. Returns the kinds of its outgoing frames, and its actions.
 fn carry_on<E: Engine>(trio: &mut Trio<E>, at: u64) -> (Vec<u8>, Vec<Action>) {
     let replica = trio.replica_mut(4);
     replica.advance(Time::ZERO + Duration::from_secs(at), LogTime::ZERO);
@@ -32,8 +31,8 @@ fn hear<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, said: &[u8]) {
     trio.replica_mut(4).receive(Time::ZERO + Duration::from_secs(at), NodeId(2), frame);
 }
 
-/// A member of the first release could not read the question. It drops the version message before it, as any message to
-/// a disk that it never had.
+/// The new node first waits for the member's version, because a member of the first release cannot decode the address request. Such a
+/// member drops the version message, like any message to an unknown store.
 pub(crate) fn a_new_node_asks_members_of_its_version_for_the_others<E: Engine>() {
     let mut trio = Trio::<E>::new(2100);
     trio.start_fourth(false);
@@ -63,7 +62,7 @@ pub(crate) fn a_new_node_asks_members_of_its_version_for_the_others<E: Engine>()
 
 type Places = [&'static str; 3];
 
-/// All three reach each other at these addresses, and were started with them.
+/// Reports to all 3 nodes that they were started with the addresses `at`, and are connected to each other there.
 fn meet<E: Engine>(trio: &mut Trio<E>, at: Places) {
     for id in 1..=3 {
         let others = (1..=3).filter(|other| *other != id).map(|other| PeerConnection {
@@ -84,7 +83,7 @@ fn meet<E: Engine>(trio: &mut Trio<E>, at: Places) {
     }
 }
 
-/// Where the members are as the log of each says, and by which entry, when nothing more comes.
+/// Waits until the cluster is idle. Returns the member addresses on which all logs agree, and the index of the last membership entry.
 fn logged<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     let written = |trio: &Trio<E>| {
         let entries = trio.disk(1).entries(Index(u64::MAX));
@@ -102,7 +101,7 @@ fn logged<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     (said(1), last)
 }
 
-/// Each starts again on what its disk holds.
+/// Restarts each node from its disk.
 fn restart_all<E: Engine>(trio: &mut Trio<E>) {
     for id in 1..=3 {
         let disk = trio.disk(id).clone();
@@ -138,10 +137,10 @@ pub(crate) fn a_move_that_was_announced_is_not_undone<E: Engine>() {
     assert_eq!(before.0, ANNOUNCED, "{}: it is restarted, and has not moved yet", E::NAME);
     meet(&mut trio, ANNOUNCED);
     assert_eq!(logged(&mut trio).0, ANNOUNCED);
-    // It has arrived: its reports from now on are new.
+    // Node 2 has reached the announced address, so its later reports count as new moves.
     meet(&mut trio, FIRST);
     assert_eq!(logged(&mut trio).0, FIRST, "{}: back, and nobody had to say so", E::NAME);
-    // They change places.
+    // Nodes 1 and 2 swap addresses.
     meet(&mut trio, CHANGED);
     assert_eq!(logged(&mut trio).0, CHANGED, "{}", E::NAME);
 }
@@ -159,7 +158,7 @@ pub(crate) fn nothing_is_written_of_addresses_while_a_member_tells_no_version<E:
     assert_eq!(logged(&mut trio).0, at, "{}: it was upgraded", E::NAME);
 }
 
-/// Something between the machines has one address for two members. Calls for one of them would reach the other.
+/// A proxy or NAT shows 2 members under 1 address. Connections to one of these members would reach the other.
 pub(crate) fn an_address_is_written_down_for_one_member_alone<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
     meet(&mut trio, ["one:7000", "one:7000", "three:7000"]);

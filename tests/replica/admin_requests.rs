@@ -11,14 +11,14 @@ use crate::trio::{STEP, Trio};
 
 const ERRAND: u8 = 8;
 const ERRAND_ENDED: u8 = 9;
-/// A lost frame is noticed after one election timeout; the rest is for what follows.
+/// The time for a retry: 1 election timeout to detect the lost frame, plus a margin to complete the request.
 const GOOD_TIME: Duration = Duration::from_secs(3);
 
 fn add(node: u64) -> AdminRequest {
     AdminRequest::AddLearner { node: NodeId(node), address: format!("there:{node}") }
 }
 
-/// Asks the follower for a learner, and loses what then goes to `to` with this first byte.
+/// Submits `AddLearner` at the follower, and drops the resulting frame of `kind` to node `to`.
 fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
     let mut pair = Pair::<E>::elected();
     pair.follower.administer(pair.now, add(4), 1);
@@ -37,7 +37,7 @@ pub(crate) fn an_admin_request_that_is_lost_on_its_way_to_the_leader_is_carried_
     assert!(pair.follower.engine().membership().contains(NodeId(4)));
 }
 
-/// The change is made and the answer is lost: the leader repeats the answer, and not the change.
+/// The change is applied but the response is lost. The leader resends the response, and does not repeat the change.
 pub(crate) fn a_lost_answer_is_sent_again<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ERRAND_ENDED);
     let last = pair.leader.standing().last;
@@ -47,7 +47,7 @@ pub(crate) fn a_lost_answer_is_sent_again<E: Engine>() {
     assert_eq!(pair.leader.standing().last, last, "nothing more went into the log");
 }
 
-/// A later request arrives although an earlier one was lost. The earlier one is not taken for a duplicate.
+/// A later request arrives although an earlier request was lost. The retry of the earlier request is not mistaken for a duplicate.
 pub(crate) fn an_admin_request_that_was_overtaken_is_still_carried_out<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ERRAND);
     pair.follower.administer(pair.now, add(5), 2);
@@ -59,7 +59,7 @@ pub(crate) fn an_admin_request_that_was_overtaken_is_still_carried_out<E: Engine
     assert!(membership.contains(NodeId(4)) && membership.contains(NodeId(5)));
 }
 
-/// A refusal is lost: the same one comes, though by now the admin request would be carried out.
+/// A refusal is lost. The leader resends the refusal, although the request would succeed by now.
 pub(crate) fn a_lost_refusal_is_sent_again<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.follower.administer(pair.now, AdminRequest::Promote { node: NodeId(4) }, 1);
@@ -74,7 +74,7 @@ pub(crate) fn a_lost_refusal_is_sent_again<E: Engine>() {
     assert!(reason.contains("add it first"), "{reason}");
 }
 
-/// No leader is left that could answer: the request ends after the timeout of a request, not that of a change.
+/// No leader is reachable, so the request ends after the request timeout and not after the membership timeout.
 pub(crate) fn a_member_that_is_cut_off_does_not_wait_for_the_end_of_a_change<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ERRAND_ENDED);
     pair.apply_all();
@@ -86,7 +86,7 @@ pub(crate) fn a_member_that_is_cut_off_does_not_wait_for_the_end_of_a_change<E: 
     assert!(error.may_have_happened() && reason.contains("no leader to ask"), "{reason}");
 }
 
-/// Of three members one is down, and the operator removes another one by mistake: then the cluster could decide nothing any more.
+/// One of 3 members is down, and the operator removes another by mistake. The removal would leave the cluster without a quorum.
 pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
     for is_leader_gone in [false, true] {
         let mut trio = Trio::<E>::new(1000);
@@ -97,7 +97,7 @@ pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
         trio.connect(&[stays, other]);
         trio.pass(Duration::from_secs(if is_leader_gone { 0 } else { 2 }));
         while [0, gone].contains(&trio.leader_of(stays)) {
-            trio.pass(STEP); // the next one is asked at once, when it cannot tell yet which members answer
+            trio.pass(STEP); // ask the new leader before it knows which members respond
         }
         trio.ask(stays, remove(other));
         trio.pass(Duration::from_secs(10));
@@ -107,7 +107,7 @@ pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
         assert!(reason.contains(&format!("node {gone} does not answer")), "{reason}");
         assert!(reason.contains(&format!("start node {gone} first, or remove it instead")), "{reason}");
         trio.decide(stays, 2);
-        // An operator may force it: it is done once the missing node is back, if the leader is still the same by then.
+        // A forced removal completes once the missing node is back, unless the leader has changed by then.
         trio.force(stays, remove(other));
         trio.pass(STEP);
         trio.connect(&[1, 2, 3]);

@@ -1,4 +1,4 @@
-//! A node whose disk does nothing, while those of the others do.
+//! Applying committed entries before they are durable locally (`apply_ahead_bytes_max`), on a node with a stalled disk.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use quorate::engine::Engine;
 
 use super::trio::Trio;
 
-/// Time for a write, and too little for a member with a hanging disk to be replaced.
+/// Enough time for a write, and too little to replace a leader with a stalled disk.
 const MOMENT: Duration = Duration::from_millis(60);
 
-/// Three members, of which the returned one leads, or is asked, and has a disk that stalled when 2 was proposed there.
+/// Starts 3 members, stalls the disk of the leader (node 1 without a leader), and proposes command 2 there. Also returns that node's ID.
 fn stalled<E: Engine>(options: Options) -> (Trio<E>, u64) {
     let mut trio = Trio::<E>::with_options(0, options);
     trio.decide(1, 1);
@@ -37,17 +37,17 @@ pub(crate) fn nothing_is_applied_before_it_is_durable_here<E: Engine>() {
 pub(crate) fn a_state_machine_may_run_ahead_of_a_disk_that_does_nothing<E: Engine>() {
     let (mut trio, at) = stalled::<E>(running_ahead());
     assert!(trio.is_answered(2), "{}", E::NAME);
-    // It loses what it had not written, and learns it again from the others.
+    // The restarted node loses its unwritten entries, and receives them again from its peers.
     let disk = trio.disk(at).clone();
     trio.stall(0);
     trio.start(at, disk);
     trio.decide(at, 3);
-    // Somewhere in between the members agree on a version.
+    // Ignore the entry in which the members agree on a version.
     let numbers: Vec<u8> = trio.applied(at).iter().copied().filter(|command| *command < 4).collect();
     assert!(numbers.ends_with(&[1, 2, 3]), "{}: {:?}", E::NAME, trio.applied(at));
 }
 
-/// Where a snapshot is handed over, [`Trio`] looks whether the log has all that it holds.
+/// At each snapshot, [`Trio`] checks that the durable log contains the snapshot's last entry.
 pub(crate) fn no_snapshot_runs_ahead_of_the_disk<E: Engine>() {
     let compaction = CompactionPolicy { snapshot_every_entries: 1, ..CompactionPolicy::default() };
     let (mut trio, at) = stalled::<E>(Options { compaction, ..running_ahead() });

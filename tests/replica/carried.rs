@@ -1,4 +1,4 @@
-//! Snapshots that are carried piece by piece over a slow link: how long a member that is sent one takes to come up to the others.
+//! Snapshot transfer over a slow link: the receiver catches up, and the sender retains its log only as long as necessary.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use quorate::storage::DiskSpace;
 
 use super::trio::{STEP, Trio};
 
-/// Three members, of which the first returned one leads, or is asked, and the other was away for so long that it is being sent
-/// a snapshot. That takes longer than the others take to their next one, and the next but one.
+/// Starts 3 members, of which 1 lags and is receiving a snapshot. The transfer outlasts the next 2 snapshots of the other members.
+/// Also returns the IDs of the leader (node 1 without a leader) and of the lagging member.
 fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     let compaction =
         CompactionPolicy { snapshot_every_entries: 20, keep_bytes: 1000, ..CompactionPolicy::default() };
@@ -26,7 +26,7 @@ fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     (trio, at, behind)
 }
 
-/// Writes so many commands, one at a time.
+/// Proposes `count` commands at node `at`, 1 per step.
 fn write<E: Engine>(trio: &mut Trio<E>, at: u64, count: usize) {
     for _ in 0..count {
         trio.propose(at, 2);

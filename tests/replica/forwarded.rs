@@ -1,4 +1,4 @@
-//! Commands that a follower forwards to its leader, when the frame or the answer is lost, or comes twice.
+//! Proposals that a follower forwards to its leader, when the request or the response is lost or duplicated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::trio::{STEP, Trio, WORD};
 
 const FORWARD: u8 = 2;
 const FORWARD_REFUSED: u8 = 3;
-/// Longer than a request may take.
+/// A duration longer than the request timeout.
 const LONG: Duration = Duration::from_secs(8);
 
-/// Counts how often it was given each command.
+/// A state machine that counts how often each command was applied.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Tally(BTreeMap<u8, usize>);
 
@@ -36,7 +36,7 @@ impl StateMachine for Tally {
     snapshot_with_serde!();
 }
 
-/// How often the state machine of each node has carried out this command, and the last session that was opened.
+/// Replays each node's log. Returns how often each node applied `command`, and the last opened session.
 fn effects<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<SessionId>) {
     let mut session = None;
     let counts = [1, 2, 3].map(|id| {
@@ -54,7 +54,7 @@ fn effects<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Sessio
     (counts, session)
 }
 
-/// A leader, a follower, and an open session.
+/// Starts a cluster with an open session. Also returns the IDs of the leader, a follower and the session.
 fn led<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
     let (mut trio, leader) = Trio::<E>::led();
     assert_eq!(trio.replica(leader).standing().role, Role::Leader);
@@ -74,7 +74,7 @@ pub(crate) fn what_is_forwarded_and_comes_twice_is_taken_once<E: Engine>() {
     assert_eq!(effects(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
-/// The outcome is unknown, and reported as such. So the client retries with the same number, on any node.
+/// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence number on 2 nodes apply it once.
 fn asked_again<E: Engine>(mut trio: Trio<E>, follower: u64, op: SessionOp, before: usize) {
     let ended = trio.failure(7);
     assert!(matches!(ended, Some(Error::OutcomeUnknown { .. })), "{}: {ended:?}", E::NAME);
@@ -100,7 +100,7 @@ pub(crate) fn what_is_forwarded_and_lost_has_one_effect_once_asked_again<E: Engi
     asked_again(trio, follower, op, 0);
 }
 
-/// The others commit it, and the follower does not learn of that.
+/// The other members commit the command, and the follower receives no messages.
 pub(crate) fn a_forwarded_command_whose_answer_is_lost_has_one_effect<E: Engine>() {
     let (mut trio, _, follower, session) = led::<E>();
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
@@ -110,7 +110,7 @@ pub(crate) fn a_forwarded_command_whose_answer_is_lost_has_one_effect<E: Engine>
     asked_again(trio, follower, op, 1);
 }
 
-/// A leader that has stepped down refuses what its follower still forwards. The refusal comes twice, or never.
+/// A leader that has stepped down refuses a forwarded proposal. The refusal is duplicated or lost.
 pub(crate) fn a_refused_command_has_one_effect_at_most<E: Engine>() {
     for copies in [0, 2] {
         let (mut trio, leader, follower, _) = led::<E>();
@@ -141,7 +141,7 @@ pub(crate) fn what_is_proposed_without_a_way_to_the_leader_waits_for_the_next<E:
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
 }
 
-/// Nor did it happen if no leader follows.
+/// A proposal that was never sent is reported as not executed if no leader is elected.
 pub(crate) fn what_never_left_for_the_leader_did_not_happen<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.connect(&[]);
@@ -160,7 +160,7 @@ pub(crate) fn a_leader_that_is_heard_again_is_forwarded_to<E: Engine>() {
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
 }
 
-/// Callers of a member write on while it is removed. Each learns in good time how its write ended, which is known of each.
+/// Clients keep writing on a member during its removal. Each write ends promptly with a known outcome.
 pub(crate) fn what_is_written_on_a_member_that_is_removed_ends_soon<E: Engine>() {
     for leads in [false, true] {
         let (mut trio, leader, follower, _) = led::<E>();
@@ -187,7 +187,7 @@ pub(crate) fn what_is_written_on_a_member_that_is_removed_ends_soon<E: Engine>()
     }
 }
 
-/// It does not know of its removal, and still forwards to the leader.
+/// The member has not learned of its removal, and still forwards to the leader.
 pub(crate) fn what_a_removed_member_forwards_is_refused<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.deafen(follower);

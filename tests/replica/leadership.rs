@@ -1,4 +1,4 @@
-//! How a leader loses leadership, and the cause that its node logs.
+//! Leadership transfer, and the cause that a node logs when it loses leadership.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate::runtime::Role;
 use crate::pair::Pair;
 use crate::trio::Trio;
 
-/// No time passes, so no election timeout ends.
+/// No time passes, so no election timeout expires.
 pub(crate) fn a_leader_hands_over_before_it_stops<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let led = pair.leader.standing().generation;
@@ -21,11 +21,11 @@ pub(crate) fn a_leader_hands_over_before_it_stops<E: Engine>() {
     assert_eq!(pair.leader.why_leadership_ended(pair.now, led), "it transferred leadership");
 }
 
-/// Whatever is on its way when leadership is handed over, and on whichever member: nothing waits for heartbeats.
+/// No proposal waits for a heartbeat, on any member and in any phase of the transfer.
 pub(crate) fn a_planned_hand_over_costs_writes_a_few_round_trips<E: Engine>() {
     for rounds in 0..12 {
         let (mut trio, leader) = Trio::<E>::led();
-        trio.replica_mut(leader).defer_commit_notice(true); // it has no time for them
+        trio.replica_mut(leader).defer_commit_notice(true); // the leader sends no separate commit messages
         (1..=3).for_each(|id| trio.propose(id, 10 + id as u8));
         (0..rounds).for_each(|_| trio.round());
         trio.ask(leader, AdminRequest::Transfer { to: None });
@@ -38,7 +38,7 @@ pub(crate) fn a_planned_hand_over_costs_writes_a_few_round_trips<E: Engine>() {
     }
 }
 
-/// Lets one of three lead until it no longer does, and asks it why.
+/// Applies `trouble` to the leader of 3 nodes, waits until the leader steps down, and returns the cause that it reports.
 fn why_it_ends<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
     let (mut trio, leader) = Trio::<E>::led();
     let led = trio.replica(leader).standing().generation;

@@ -1,4 +1,4 @@
-//! Replicas driven step by step: former bugs between members. Every chapter is mounted once per engine.
+//! Regression tests with replicas that are driven step by step, without a runtime. Each test listed here runs once per engine.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 

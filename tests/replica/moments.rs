@@ -1,4 +1,4 @@
-//! Replicas driven step by step, two of three members of a cluster: former bugs between them.
+//! Edge cases of ordering and timing between 2 of a cluster's 3 replicas.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use quorate::{Error, NodeId};
 
 use crate::pair::{Pair, mark, member};
 
-/// A snapshot came from the leader and was finished on disk; then the node stopped, before its log recorded that.
+/// The node stopped after it stored a snapshot from the leader, and before its log recorded the snapshot.
 pub(crate) fn a_snapshot_newer_than_the_log_is_taken_up_at_start<E: Engine>() {
     let replica = member::<E>(2, 3, Some(mark(100)));
     assert_eq!((replica.applied_index(), replica.standing().commit), (Index(100), Index(100)));
@@ -26,7 +26,7 @@ pub(crate) fn applied_further_than_the_engine_knows_is_no_harm<E: Engine>() {
     assert!(pair.leader.stopped().is_none());
 }
 
-/// The leader's answer to a read is late. The node that asked restarts, and asks something else under the same number.
+/// The leader's response to a read is delayed. The follower restarts, and sends another read with the same ID.
 pub(crate) fn a_late_answer_to_an_earlier_incarnation_confirms_no_read<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.follower.read(pair.now, 7);
@@ -50,12 +50,12 @@ pub(crate) fn a_late_answer_to_an_earlier_incarnation_confirms_no_read<E: Engine
     assert_eq!(pair.reads, [8], "its own answer does");
 }
 
-/// The bytes of a command are encoded once: what comes in a frame is what goes to the log, where it lies.
+/// A command is encoded once: the log write refers to the buffer of the received frame.
 pub(crate) fn what_arrives_goes_to_the_log_without_a_copy<E: Engine>() {
     const OF_THE_ENGINE: u8 = 1;
     let mut pair = Pair::<E>::elected();
     pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 10]), 1);
-    // Without a leader the other is asked first.
+    // Without a leader, a prepare phase precedes the entries.
     let entries = (0..4).find_map(|_| {
         let frames = pair.hold_back(|pair| pair.run(1), NodeId(2), OF_THE_ENGINE);
         let (entries, others): (Vec<_>, Vec<_>) =
@@ -79,7 +79,7 @@ pub(crate) fn what_arrives_goes_to_the_log_without_a_copy<E: Engine>() {
     }
 }
 
-/// A leader that has stepped down in its own term refuses forwarded commands, while its follower still takes it for the leader.
+/// A leader that has stepped down in its own term refuses forwarded commands, while its follower still considers it the leader.
 pub(crate) fn a_refused_proposal_goes_again_after_a_pause<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.deaf = true;
@@ -94,7 +94,7 @@ pub(crate) fn a_refused_proposal_goes_again_after_a_pause<E: Engine>() {
     assert!((1..=2).contains(&pair.forwards), "forwarded {} times at one moment", pair.forwards);
 }
 
-/// The index is known, but the state machine never gets there.
+/// The read index is known, but the state machine never reaches it.
 pub(crate) fn a_read_ends_at_its_deadline_though_the_state_machine_hangs<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
@@ -107,7 +107,7 @@ pub(crate) fn a_read_ends_at_its_deadline_though_the_state_machine_hangs<E: Engi
     assert!(matches!(pair.failed_reads[..], [(9, Error::NoLeader { .. })]), "{:?}", pair.failed_reads);
 }
 
-/// Its turn comes when its time is up already.
+/// The proposal reaches the replica after its deadline.
 pub(crate) fn what_is_overdue_is_not_proposed<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let (asked, before) = (pair.now, pair.leader.standing().last);
@@ -118,7 +118,7 @@ pub(crate) fn what_is_overdue_is_not_proposed<E: Engine>() {
     assert_eq!(pair.leader.standing().last, before);
 }
 
-/// Entries that are durable leave memory, whether or not the state machine has come to them, and come back from disk.
+/// Durable entries are evicted from memory even if they are not applied yet. They are loaded from disk later.
 pub(crate) fn a_hanging_state_machine_costs_no_memory_beyond_the_budgets<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     for ticket in 0..100 {
@@ -137,8 +137,8 @@ pub(crate) fn a_hanging_state_machine_costs_no_memory_beyond_the_budgets<E: Engi
     assert!(pair.now > Time::ZERO);
 }
 
-/// A full disk is reported before a write fails: commands that are not in the log yet did not happen, on whichever node they were proposed.
-/// Here the request to take over never reaches the follower.
+/// A full disk is reported before a write fails, so commands that are not in the log yet are refused without effect, on any node.
+/// The test drops the leadership transfer request.
 pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_until_there_is_room<
     E: Engine,
 >() {
@@ -155,7 +155,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
     assert_eq!(pair.leader.standing().last, before, "nothing new is in the log");
     assert!(pair.leader.stopped().is_none());
     pair.leader.set_room(DiskSpace::Ample);
-    // Until the offer of leadership has lapsed nothing is proposed.
+    // The leader proposes nothing until the leadership transfer times out.
     pair.pass(Duration::from_secs(2));
     let resumed = pair.leader.standing().last;
     pair.follower.propose(pair.now, Bytes::from_static(b"after"), 4);
@@ -164,7 +164,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
     assert!(pair.leader.notes().iter().any(|note| note.contains("has room again")));
 }
 
-/// A member with room takes over, and what was proposed there goes into the log.
+/// A member with free space becomes leader, and appends its own pending proposal.
 pub(crate) fn a_leader_whose_disk_is_full_hands_leadership_on<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
@@ -176,11 +176,11 @@ pub(crate) fn a_leader_whose_disk_is_full_hands_leadership_on<E: Engine>() {
     assert_eq!(pair.failed, [(2, Error::StorageFull)]);
     assert_eq!(pair.follower.standing().role, Role::Leader);
     assert_eq!(pair.leader.standing().leader, Some(NodeId(2)));
-    // The start of the new term, and the proposal.
+    // The no-op of the new term, and the proposal.
     assert_eq!(pair.follower.standing().last, before.next().next());
 }
 
-/// While the leader defers the commit notice, its follower gets the commit index with the next entry; afterwards, alone.
+/// While the leader defers the commit notice, the commit index goes with the next entry. Afterwards it goes in its own message.
 pub(crate) fn how_far_the_log_is_committed_goes_with_the_next_entry_or_alone<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let commits = |pair: &Pair<E>| (pair.leader.standing().commit, pair.follower.standing().commit);

@@ -7,13 +7,13 @@ use quorate::runtime::Role;
 
 use crate::trio::Trio;
 
-/// A leader, and two followers.
+/// Starts a cluster, and also returns the IDs of the leader and the 2 followers.
 fn led() -> (Trio<Raft>, u64, [u64; 2]) {
     let (trio, leader) = Trio::led();
     (trio, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
 }
 
-/// The same, when both followers have an entry, and the disk of the first does nothing.
+/// Starts a cluster in which both followers have received an entry, and the disk of the first follower is stalled.
 fn with_a_write_under_way() -> (Trio<Raft>, u64, [u64; 2]) {
     let (mut trio, leader, followers) = led();
     trio.stall(followers[0]);
@@ -24,8 +24,8 @@ fn with_a_write_under_way() -> (Trio<Raft>, u64, [u64; 2]) {
     (trio, leader, followers)
 }
 
-/// An acknowledgement waits for its write. Meanwhile another term begins: what the acknowledgement asserts may be
-/// replaced before it is durable, so it is never sent.
+/// An acknowledgement waits for its write while a new term begins. The entry may be replaced before it is durable, so the
+/// acknowledgement is never sent.
 #[test]
 fn what_waited_for_its_write_is_not_said_in_another_term() {
     let (mut trio, leader, followers) = with_a_write_under_way();
@@ -37,7 +37,7 @@ fn what_waited_for_its_write_is_not_said_in_another_term() {
     assert!(!told.contains(&leader), "it acknowledges to the leader of a term that is over");
 }
 
-/// The other half: as long as its term lasts, it is sent.
+/// Within the same term, the acknowledgement is sent once the write is durable.
 #[test]
 fn what_waited_for_its_write_is_said_once_that_is_durable() {
     let (mut trio, leader, _) = with_a_write_under_way();
@@ -45,19 +45,19 @@ fn what_waited_for_its_write_is_said_once_that_is_durable() {
     assert!(told.contains(&leader), "the leader gets the acknowledgement: {told:?}");
 }
 
-/// A leader that is cut off continues to append entries to its log. Its successor removes them, also from memory.
+/// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are freed from the cache.
 #[test]
 fn entries_that_a_successor_removes_leave_memory() {
     let (mut trio, leader, followers) = led();
     trio.connect(&followers);
-    // Each an entry of its own, and more of them than the successor has in their place.
+    // Each command gets its own entry, and the next leader has fewer entries at these indexes.
     for _ in 0..8 {
         trio.propose_long(leader, 64 << 10);
         (0..8).for_each(|_| trio.round());
     }
     assert!(trio.replica(leader).cached_bytes() > 512 << 10);
     trio.pass_until(|trio| followers.iter().any(|id| trio.replica(*id).standing().role == Role::Leader));
-    // A command that did not happen would be proposed again, as long as a client waits for it.
+    // Wait for the request timeout. Until then a replaced command would be proposed again.
     trio.pass(Duration::from_secs(6));
     trio.connect(&[1, 2, 3]);
     trio.pass_until(|trio| {

@@ -1,4 +1,4 @@
-//! [`Pair`]: a leader and a follower, a network between them that can be held up, and disks that are durable at once.
+//! [`Pair`]: a leader and a follower of a 3-node cluster, with a network that can hold frames back and disks that sync at once.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use testkit::protocol::voters;
 
 use crate::stepped::{SteppedReplica, Store};
 
-/// The disk of each.
+/// The store ID of every member.
 const STORE: StoreId = StoreId(1);
 
-/// These voters, whose disks are recorded.
+/// Returns a membership of the voters 1 to `count`, with their store IDs recorded.
 fn bootstrapped(count: u64) -> Membership {
     (1..=count)
         .fold(voters(1..=count), |members, id| members.with_store(NodeId(id), STORE).expect("a member"))
@@ -28,7 +28,7 @@ pub(crate) fn mark(index: u64) -> SnapshotMark {
     SnapshotMark { index: Index(index), generation, membership: bootstrapped(3) }
 }
 
-/// One of `count` members, with an empty log and perhaps a snapshot.
+/// Starts member `id` of `count` members, with an empty log and an optional snapshot.
 pub(crate) fn member<E: Engine>(id: u64, count: u64, snapshot: Option<SnapshotMark>) -> SteppedReplica<E> {
     let mut store = Store::empty(STORE, false);
     store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
@@ -40,24 +40,24 @@ pub(crate) struct Pair<E: Engine> {
     pub(crate) leader: SteppedReplica<E>,
     pub(crate) follower: SteppedReplica<E>,
     pub(crate) now: Time,
-    /// No message reaches the leader.
+    /// True if frames to the leader are dropped.
     pub(crate) deaf: bool,
-    /// No message reaches either of them.
+    /// True if all frames are dropped.
     pub(crate) parted: bool,
-    /// Reads whose turn came, on either.
+    /// The tickets of the reads that are ready to execute, on either node.
     pub(crate) reads: Vec<u8>,
     pub(crate) failed_reads: Vec<(u8, Error)>,
-    /// Proposals that ended without an answer, on either.
+    /// The failed proposals of both nodes, by ticket.
     pub(crate) failed: Vec<(u8, Error)>,
-    /// AdminRequests that came to their end, on either.
+    /// The outcomes of the admin requests of both nodes, by ticket.
     pub(crate) administered: Vec<(u64, Result<(), Error>)>,
     /// The outcomes of snapshots that were requested at the leader.
     pub(crate) snapshots: Vec<(u64, Result<Index, Error>)>,
-    /// The work of the leader's state machine, which the test carries out.
+    /// The pending work for the leader's state machine, which the test executes.
     pub(crate) applying: Vec<ApplyWork<u8>>,
-    /// Proposals forwarded so far.
+    /// The number of forwarded proposals.
     pub(crate) forwards: usize,
-    /// Frames to this node whose first byte is this are held back.
+    /// The receiver and the kind of the frames that are held back.
     holding: Option<(NodeId, u8)>,
     held: Vec<Frame>,
 }
@@ -67,7 +67,7 @@ const LEADER: NodeId = NodeId(1);
 const FOLLOWER: NodeId = NodeId(2);
 
 impl<E: Engine> Pair<E> {
-    /// A pair of which node 1 leads, on an engine with a leader. The follower's clock did not advance meanwhile.
+    /// Starts a pair in which node 1 leads, if the engine has a leader. The follower's clock stands still during the election.
     pub(crate) fn elected() -> Self {
         let mut pair = Self {
             leader: member(1, 3, None),
@@ -97,7 +97,7 @@ impl<E: Engine> Pair<E> {
         pair
     }
 
-    /// Lets both carry on, so many times, at this moment.
+    /// Steps both nodes `rounds` times without advancing time.
     pub(crate) fn run(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.step(LEADER, self.now);
@@ -105,13 +105,13 @@ impl<E: Engine> Pair<E> {
         }
     }
 
-    /// The leader proposes a command, and both carry on until it is committed, if it can be.
+    /// Proposes a command at the leader, and runs enough rounds to commit it.
     pub(crate) fn write(&mut self, ticket: u8) {
         self.leader.propose(self.now, Bytes::from_static(b"w"), ticket);
         self.run(8);
     }
 
-    /// Lets time pass, in steps short enough for heartbeats.
+    /// Advances time, in steps short enough for heartbeats.
     pub(crate) fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -120,7 +120,7 @@ impl<E: Engine> Pair<E> {
         }
     }
 
-    /// Frames to `to` that begin with `kind` are held back while `during` runs, and returned.
+    /// Runs `during`, and holds back and returns the frames of `kind` to node `to`.
     pub(crate) fn hold_back(&mut self, during: impl FnOnce(&mut Self), to: NodeId, kind: u8) -> Vec<Frame> {
         self.holding = Some((to, kind));
         during(self);
@@ -140,13 +140,13 @@ impl<E: Engine> Pair<E> {
         self.step(FOLLOWER, self.now);
     }
 
-    /// The follower's state machine catches up with everything committed.
+    /// Reports all committed entries as applied on the follower.
     pub(crate) fn apply_all(&mut self) {
         let commit = self.follower.standing().commit;
         self.follower.applied(commit);
     }
 
-    /// Lets one of them carry on until it writes nothing more.
+    /// Polls node `id` until it has no more log writes.
     fn step(&mut self, id: NodeId, now: Time) {
         for _ in 0..4 {
             let mut out = self.member(id).turn(now, LogTime::ZERO, false);
@@ -188,7 +188,7 @@ impl<E: Engine> Pair<E> {
     }
 }
 
-/// What a frame says, by the first byte of its head; the highest bit of that only tells how an entry is packed.
+/// Returns a frame's message kind: the first byte of its head, without the highest bit, which only marks the encoding of an entry.
 pub(crate) fn kind(frame: &Frame) -> u8 {
     frame.head.first().copied().unwrap_or_default() & 0x7f
 }

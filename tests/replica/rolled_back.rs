@@ -1,4 +1,4 @@
-//! Nodes that come back on an older image of their disk.
+//! Nodes that restart on an older image of their disk. A witness is a peer that has seen a newer durable state of that disk.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::trio::{STEP, Trio};
 
 const A_WHILE: Duration = Duration::from_secs(10);
 
-/// The node that proposes, and the two others.
+/// Starts a cluster whose nodes may stop. Also returns the node IDs, with the leader first.
 fn cluster<E: Engine>() -> (Trio<E>, [u64; 3]) {
     let (mut trio, leader) = Trio::<E>::led();
     trio.may_stop = true;
@@ -65,7 +65,7 @@ pub(crate) fn leader_that_lost_committed_entries_stops<E: Engine>() {
     assert_detected(&trio, leader, follower);
 }
 
-/// The old image and the node that was away decide without the witness, so the image is in a later term when the witness returns.
+/// The old image and the node that was away commit without the witness, so the image is in a later term when the witness returns.
 pub(crate) fn witness_that_returns_late_still_detects_the_rollback<E: Engine>() {
     let (mut trio, [leader, follower, away]) = cluster::<E>();
     let image = trio.disk(follower).clone();

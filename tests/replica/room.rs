@@ -1,4 +1,4 @@
-//! A disk that is full to its end.
+//! Members whose disk is completely full.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quorate::storage::DiskSpace;
 use crate::pair::Pair;
 use crate::trio::Trio;
 
-/// Its votes would have to wait behind them.
+/// The follower accepts no entries, because its votes would have to wait behind their writes.
 pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
@@ -27,12 +27,13 @@ pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following
     assert_eq!(pair.follower.standing().last, before.next());
 }
 
-/// Multi-Paxos elects a member whatever it lacks. This one cannot store that, so it never gets far enough to hand leadership on.
+/// Multi-Paxos can elect a member that lacks entries. A member with a full disk cannot store them, so it never reaches the point where it
+/// would transfer leadership.
 pub(crate) fn a_member_without_disk_space_does_not_keep_the_others_from_leading<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::led();
     let full = leader % 3 + 1;
     trio.replica_mut(full).set_room(DiskSpace::Spent);
-    // More than the window of a leader of Multi-Paxos.
+    // More entries than the window of a Multi-Paxos leader.
     for _ in 0..1100 {
         trio.propose(leader, 2);
         (0..3).for_each(|_| trio.round());

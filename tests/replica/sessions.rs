@@ -1,4 +1,4 @@
-//! Sessions that end while no client writes.
+//! Sessions that expire while no client writes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tests::sum::Sum;
 use crate::pair::member;
 use crate::stepped::SteppedReplica;
 
-/// A member alone, with a wall clock and a real applier.
+/// A single-node cluster with a wall clock and a real [`Applier`].
 struct Alone<E: Engine> {
     replica: SteppedReplica<E>,
     applier: Applier<Sum>,
@@ -35,7 +35,7 @@ impl<E: Engine> Alone<E> {
         }
     }
 
-    /// The last entry, and how many bytes a snapshot takes.
+    /// Returns the last applied index, and the size of a snapshot in bytes.
     fn log_size(&self) -> (Index, usize) {
         let mut bytes = Vec::new();
         self.applier.snapshot().unwrap().write_to(&mut bytes).unwrap();
@@ -59,6 +59,6 @@ pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
     alone.pass(Duration::from_secs(3600));
     let (last, bytes) = alone.log_size();
     assert_eq!(bytes, before.1);
-    // After a minute, two, four, and so on.
+    // Entries are appended after 1 minute, 2 minutes, 4 minutes, and so on.
     assert!(last.since(opened.0) <= 6, "an idle log grows from {} to {last}", opened.0);
 }

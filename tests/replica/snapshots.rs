@@ -9,12 +9,12 @@ use quorate::machine::Index;
 
 use crate::pair::{Pair, mark, member};
 
-/// How many snapshots the leader's state machine was to take.
+/// Returns the number of snapshots that the leader has requested from its state machine.
 fn told<E: Engine>(pair: &Pair<E>) -> usize {
     pair.applying.iter().filter(|work| matches!(work, ApplyWork::Snapshot)).count()
 }
 
-/// The last entry that the leader's state machine was given.
+/// Returns the index of the last entry that the leader has passed to its state machine.
 fn given<E: Engine>(pair: &Pair<E>) -> Index {
     let index = |work: &ApplyWork<u8>| match work {
         ApplyWork::Entry { entry, .. } => Some(entry.index),
@@ -30,7 +30,7 @@ pub(crate) fn a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it<
     pair.leader.take_snapshot(1);
     pair.run(8);
     assert_eq!((told(&pair), &pair.snapshots[..]), (1, &[][..]), "it is being taken");
-    // Asked again, behind more: one at a time, and the first is not enough.
+    // Request snapshots again after another write. Only 1 snapshot runs at a time, and the first does not cover that write.
     pair.write(0);
     let second = given(&pair);
     assert!(second > first);
@@ -44,7 +44,7 @@ pub(crate) fn a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it<
     pair.leader.snapshot_taken(pair.now, Ok(mark(second.0)));
     pair.run(8);
     assert_eq!(pair.snapshots[1..], [(2, Ok(second)), (3, Ok(second))], "one was enough for both");
-    // The newest snapshot covers all: no other is taken, and the answer comes at once.
+    // The newest snapshot covers all entries, so the request completes without a new snapshot.
     pair.leader.take_snapshot(4);
     pair.pass(Duration::from_secs(1));
     assert_eq!((told(&pair), &pair.snapshots[3..]), (2, &[(4, Ok(second))][..]));

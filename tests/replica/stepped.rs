@@ -1,4 +1,4 @@
-//! [`SteppedReplica`]: a replica on its [`Store`], which every test here drives.
+//! [`SteppedReplica`]: a replica on an in-memory [`Store`], which a test drives step by step.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -14,19 +14,19 @@ use quorate::storage::{Identity, Recovered};
 use quorate::transport::{Frame, Incarnation, TransportEvent};
 use testkit::protocol::EngineDisk;
 
-/// A snapshot: its mark, and all commands applied.
+/// A snapshot: its mark, and the first byte of each applied command.
 type Snapshot = (SnapshotMark, Vec<u8>);
 
-/// A snapshot goes in so many pieces.
+/// The number of chunks in which a snapshot is sent.
 const PIECES: usize = 4;
 
-/// What survives of a node.
+/// The state of a node that survives a restart.
 #[derive(Clone, Default)]
 pub(crate) struct Store {
     pub(crate) id: StoreId,
     log: EngineDisk,
     pub(crate) snapshot: Option<Snapshot>,
-    /// It replaced a damaged one, and reports that.
+    /// True if the store replaces a damaged store.
     is_substitute: bool,
 }
 
@@ -35,33 +35,33 @@ impl Store {
         Self { id, is_substitute, ..Self::default() }
     }
 
-    /// Whether its node has recorded the disks of all initial members.
+    /// Returns true if the node has recorded the stores of all initial members.
     pub(crate) fn is_bootstrapped(&self) -> bool {
         self.log.durable().outline().snapshot.is_some()
     }
 
-    /// The entries up to there.
+    /// Returns the durable entries up to and including `upto`.
     pub(crate) fn entries(&self, upto: Index) -> impl Iterator<Item = &Entry> {
         self.log.durable().entries().range(..=upto).map(|(_, entry)| entry)
     }
 }
 
-/// A replica whose outputs are carried out at once, and only those that the test asks for. The simulator's
-/// [`Member`](testkit::simulator::Member) has all of them carried out, after random delays.
+/// A replica whose outputs are executed immediately, and only when the test asks for it. In contrast, the simulator's
+/// [`Member`](testkit::simulator::Member) executes all outputs after random delays.
 pub(crate) struct SteppedReplica<E: Engine> {
     replica: Replica<E, u8, u8>,
     pub(crate) store: Store,
-    /// The state machine: the first byte of each command applied.
+    /// The state machine: the first byte of each applied command.
     pub(crate) state: Vec<u8>,
-    /// How many snapshots of others it has taken over.
+    /// The number of snapshots installed from peers.
     pub(crate) restored: usize,
-    /// Snapshots under way, by the other end.
+    /// The snapshots that are being sent, by receiver.
     sending: BTreeMap<NodeId, Snapshot>,
     receiving: BTreeMap<NodeId, Vec<u8>>,
 }
 
 impl<E: Engine> SteppedReplica<E> {
-    /// Starts on what the store holds durably.
+    /// Starts a replica from the durable contents of `store`.
     pub(crate) fn start(
         id: u64,
         incarnation: Incarnation,
@@ -81,7 +81,7 @@ impl<E: Engine> SteppedReplica<E> {
         Self { replica, store, state, restored: 0, sending: BTreeMap::new(), receiving: BTreeMap::new() }
     }
 
-    /// Advances the replica, and returns its outputs. Its writes are durable by then, unless its disk is stalled.
+    /// Advances the replica, and returns its outputs. Its writes are durable on return, unless `is_stalled`.
     pub(crate) fn turn(&mut self, now: Time, wall: LogTime, is_stalled: bool) -> Outputs<u8, u8> {
         self.replica.advance(now, wall);
         let out = std::mem::take(self.replica.outputs());
@@ -98,7 +98,7 @@ impl<E: Engine> SteppedReplica<E> {
         self.replica.arrival(now, LogTime::ZERO, TransportEvent::Frame { from, frame });
     }
 
-    /// Does the state machine's work, and adds the tickets of the commands that it answers.
+    /// Executes `work` on the state machine, and adds the tickets of the applied commands to `answered`.
     pub(crate) fn apply(&mut self, now: Time, work: ApplyWork<u8>, answered: &mut impl Extend<u8>) {
         match work {
             ApplyWork::Entry { entry, tickets } => {
@@ -129,7 +129,7 @@ impl<E: Engine> SteppedReplica<E> {
     }
 
     pub(crate) fn read_piece(&mut self, now: Time, read: &ChunkRead) {
-        // The one begun with is sent to its end, whatever is taken meanwhile.
+        // A transfer keeps the snapshot with which it started, even if a newer snapshot is taken.
         if read.index.is_none() {
             let newest = self.store.snapshot.clone().expect("what is compacted is in a snapshot");
             self.sending.insert(read.to, newest);

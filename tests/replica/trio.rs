@@ -1,4 +1,4 @@
-//! [`Trio`]: three initial members of a cluster on any engine, on a network that can be cut and disks that can be lost.
+//! [`Trio`]: the 3 initial members of a cluster on any engine, with a network that can be partitioned and disks that can be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,46 +20,46 @@ use crate::stepped::{SteppedReplica, Store};
 pub(crate) struct Trio<E: Engine> {
     members: BTreeMap<u64, SteppedReplica<E>>,
     pub(crate) now: Time,
-    /// Nodes without a connection.
+    /// The disconnected nodes.
     cut: BTreeSet<u64>,
-    /// Nodes that receive introductions and nothing else.
+    /// The nodes that receive only [`INTRODUCTION`] frames.
     deaf: BTreeSet<u64>,
-    /// Frames that begin with this byte arrive so often; all others once.
+    /// A frame kind, and how many copies of each such frame arrive. Other frames arrive once.
     copies: Option<(u8, usize)>,
-    /// How many frames that concerned.
+    /// The number of frames that matched `copies`.
     concerned: usize,
-    /// Whose disk does nothing.
+    /// The node whose disk is stalled.
     stalled: Option<u64>,
-    /// Nodes that are suspended. Messages to them wait.
+    /// The suspended node. Frames to it are queued.
     pub(crate) suspended: Option<u64>,
-    /// So long a piece of a snapshot is on its way.
+    /// The network delay of a snapshot chunk.
     piece_takes: Duration,
-    /// Pieces on their way, and frames for a suspended node: time of arrival, sender, receiver.
+    /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender, receiver, frame.
     pieces: Vec<(Time, u64, u64, Frame)>,
     options: (Options, E::Options),
-    /// Commands that were answered.
+    /// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
-    /// How many reads have had their turn.
+    /// The number of reads that became ready to execute.
     pub(crate) reads: usize,
-    /// Commands that ended without an answer.
+    /// The errors of the failed commands, by ticket.
     failed: BTreeMap<u8, Error>,
-    /// How admin requests ended.
+    /// The outcomes of the admin requests, in order.
     administered: Vec<Result<(), Error>>,
     disks: u128,
-    /// A node that stops does not fail the test.
+    /// True if a node may stop without failing the test.
     pub(crate) may_stop: bool,
-    /// If set, the frames that arrive: sender, receiver, frame.
+    /// If set, records each delivered frame: sender, receiver, frame.
     pub(crate) recorded: Option<Vec<(u64, u64, Frame)>>,
 }
 
 const INTRODUCTION: u8 = 10;
-/// The first byte of a verdict on a store, and of a hello.
+/// The frame kind of the handshake messages, including a verdict on a store.
 pub(crate) const WORD: u8 = 11;
 const KNOWN_BY: u8 = 2;
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 
 impl<E: Engine> Trio<E> {
-    /// Nodes 1, 2 and 3 on new disks. `numbered` distinguishes the disks of one trio from those of another.
+    /// Starts nodes 1, 2 and 3 on new disks. Store IDs start after `store_base`, which distinguishes the disks of different trios.
     pub(crate) fn new(numbered: u128) -> Self {
         Self::with_options(numbered, Options::default())
     }
@@ -68,7 +68,7 @@ impl<E: Engine> Trio<E> {
         Self::with_all_options(numbered, (options, E::Options::default()))
     }
 
-    /// With those of the engine, too.
+    /// Starts nodes 1, 2 and 3 with a node configuration and an engine configuration.
     pub(crate) fn with_all_options(numbered: u128, options: (Options, E::Options)) -> Self {
         let mut trio = Self {
             members: BTreeMap::new(),
@@ -94,7 +94,7 @@ impl<E: Engine> Trio<E> {
         trio
     }
 
-    /// Three that have decided command 1, and the leader.
+    /// Starts a trio and commits command 1. Also returns the leader's ID.
     pub(crate) fn led() -> (Self, u64) {
         let mut trio = Self::new(0);
         trio.decide(1, 1);
@@ -102,12 +102,12 @@ impl<E: Engine> Trio<E> {
         (trio, leader)
     }
 
-    /// A node under this number on a new disk, whatever there was before.
+    /// Starts node `id` on a new disk, in place of any earlier node with that ID.
     pub(crate) fn start_anew(&mut self, id: u64) {
         self.start_among(id, &[1, 2, 3]);
     }
 
-    /// The same, and the new disk reports that it replaced a damaged one.
+    /// Starts node `id` on a new disk that is marked as the replacement of a damaged disk.
     pub(crate) fn start_in_quarantine(&mut self, id: u64) {
         let disk = self.new_disk(true);
         self.start(id, disk);
@@ -117,13 +117,13 @@ impl<E: Engine> Trio<E> {
         self.start_given(id, disk, voters(1..=3));
     }
 
-    /// Node 4, which is no initial member, on a new disk. It waits to be added, or to be readmitted.
+    /// Starts node 4, which is not an initial member, on a new disk. The node waits to be added or readmitted.
     pub(crate) fn start_fourth(&mut self, is_substitute: bool) {
         let disk = self.new_disk(is_substitute);
         self.start_given(4, disk, Membership::default());
     }
 
-    /// A node on a new disk, which was given these initial members.
+    /// Starts node `id` on a new disk with these initial members.
     pub(crate) fn start_among(&mut self, id: u64, initial_members: &[u64]) {
         let disk = self.new_disk(false);
         self.start_given(id, disk, voters(initial_members.iter().copied()));
@@ -144,7 +144,7 @@ impl<E: Engine> Trio<E> {
         &self.members[&id].store
     }
 
-    /// What this node has applied.
+    /// Returns the first byte of each command that node `id` has applied.
     pub(crate) fn applied(&self, id: u64) -> &[u8] {
         &self.members[&id].state
     }
@@ -157,29 +157,29 @@ impl<E: Engine> Trio<E> {
         self.members.get_mut(&id).unwrap()
     }
 
-    /// Only these nodes are connected.
+    /// Connects the nodes `ids` to each other, and disconnects all other nodes.
     pub(crate) fn connect(&mut self, ids: &[u64]) {
         self.cut = self.members.keys().filter(|id| !ids.contains(id)).copied().collect();
         self.deaf.clear();
     }
 
-    /// The transport of this node reports a lost connection to a peer.
+    /// Reports to node `id` that `peer` is unreachable.
     pub(crate) fn lose(&mut self, id: u64, peer: u64) {
         let now = self.now;
         self.replica_mut(id).arrival(now, LogTime::ZERO, TransportEvent::Unreachable(NodeId(peer)));
     }
 
-    /// The disk of this node does nothing; those of the others do.
+    /// Stalls the disk of node `id`. All other disks work.
     pub(crate) fn stall(&mut self, id: u64) {
         self.stalled = Some(id);
     }
 
-    /// All disks work again.
+    /// Lets all disks work again.
     pub(crate) fn stall_none(&mut self) {
         self.stalled = None;
     }
 
-    /// The disk that did nothing completes its writes. The receivers of the messages that its node then sends.
+    /// Completes the writes of the stalled disk. Returns the receivers of the messages that its node sends as a result.
     #[cfg(feature = "raft")]
     pub(crate) fn end_stall(&mut self) -> Vec<u64> {
         let id = self.stalled.take().expect("a disk does nothing");
@@ -188,17 +188,17 @@ impl<E: Engine> Trio<E> {
         self.turn(id).iter().map(|sent| sent.to.0).collect()
     }
 
-    /// From now on each piece of a snapshot is on its way for so long.
+    /// Delays each further snapshot chunk by `chunk_delay`.
     pub(crate) fn slow_down_snapshots(&mut self, piece_takes: Duration) {
         self.piece_takes = piece_takes;
     }
 
-    /// This node answers store queries, and gets no other messages.
+    /// Drops all frames to node `id` except store queries.
     pub(crate) fn deafen(&mut self, id: u64) {
         self.deaf.insert(id);
     }
 
-    /// Frames that begin with this byte arrive so often, as long as `during` takes: not at all, or twice. How many there were.
+    /// Runs `during`, and delivers each frame of `kind` `copies` times. Returns the number of such frames.
     pub(crate) fn with_copies(&mut self, kind: u8, copies: usize, during: impl FnOnce(&mut Self)) -> usize {
         self.copies = Some((kind, copies));
         during(self);
@@ -206,14 +206,14 @@ impl<E: Engine> Trio<E> {
         std::mem::take(&mut self.concerned)
     }
 
-    /// Node 4, which is no initial member, reports to this node that its disk is the one on record.
+    /// Delivers a message from node 4, which is not an initial member, confirming that the store of node `id` is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
         let own = self.disk(id).id.0.to_le_bytes();
         let head = [&[WORD][..], &4_u128.to_le_bytes(), &own, &[KNOWN_BY], &own].concat();
         self.arrive(4, id, Frame { head: head.into(), body: Bytes::new() });
     }
 
-    /// Node 4 waits to be added, and connects to this node.
+    /// Starts node 4, which waits to be added, and reports its connection to node `id`.
     #[cfg(feature = "raft")]
     pub(crate) fn meet_one_that_waits(&mut self, id: u64) {
         self.start_fourth(false);
@@ -228,7 +228,7 @@ impl<E: Engine> Trio<E> {
         self.members.get_mut(&id).unwrap().propose(self.now, Bytes::copy_from_slice(&[command]), command);
     }
 
-    /// Proposes so many bytes. The test does not look at the outcome.
+    /// Proposes a command of `bytes` bytes, whose outcome the test ignores.
     #[cfg(feature = "raft")]
     pub(crate) fn propose_long(&mut self, id: u64, bytes: usize) {
         self.members.get_mut(&id).unwrap().propose(self.now, vec![0; bytes].into(), 0);
@@ -240,7 +240,7 @@ impl<E: Engine> Trio<E> {
         self.replica_mut(id).propose_in_session(now, op, Bytes::copy_from_slice(&[command]), ticket);
     }
 
-    /// Proposes until it is answered, and lets time pass meanwhile.
+    /// Proposes `command` at node `id` and advances time, until the command is acknowledged.
     pub(crate) fn decide(&mut self, id: u64, command: u8) {
         for _ in 0..40 {
             self.propose(id, command);
@@ -252,7 +252,7 @@ impl<E: Engine> Trio<E> {
         panic!("{}: command {command} is not decided within two minutes", E::NAME);
     }
 
-    /// An operator asks this node for something, and it is done.
+    /// Submits an admin request at node `id`, and asserts that it succeeds within 10 s.
     pub(crate) fn carry_out(&mut self, id: u64, admin_request: AdminRequest) {
         self.ask(id, admin_request.clone());
         let before = self.administered.len();
@@ -260,22 +260,22 @@ impl<E: Engine> Trio<E> {
         assert_eq!(self.administered[before..], [Ok(())], "{}: {admin_request:?}", E::NAME);
     }
 
-    /// An operator asks this node for something.
+    /// Submits an admin request at node `id`.
     pub(crate) fn ask(&mut self, id: u64, admin_request: AdminRequest) {
         self.members.get_mut(&id).unwrap().administer(self.now, admin_request, 0);
     }
 
-    /// An operator forces the same.
+    /// Submits a forced admin request at node `id`.
     pub(crate) fn force(&mut self, id: u64, admin_request: AdminRequest) {
         self.members.get_mut(&id).unwrap().force(self.now, admin_request, 0);
     }
 
-    /// How the last admin request ended.
+    /// Returns the outcome of the admin request that completed last.
     pub(crate) fn last_administered(&self) -> Option<&Result<(), Error>> {
         self.administered.last()
     }
 
-    /// The leader that this node knows; 0 if none.
+    /// Returns the ID of the leader that node `id` knows, or 0.
     pub(crate) fn leader_of(&self, id: u64) -> u64 {
         self.replica(id).standing().leader.map_or(0, |leader| leader.0)
     }
@@ -302,7 +302,7 @@ impl<E: Engine> Trio<E> {
         }
     }
 
-    /// Lets time pass until this holds.
+    /// Advances time until `holds` returns true. Panics after 20 s.
     pub(crate) fn pass_until(&mut self, holds: impl Fn(&Self) -> bool) {
         let end = self.now + Duration::from_secs(20);
         while !holds(self) {
@@ -311,14 +311,14 @@ impl<E: Engine> Trio<E> {
         }
     }
 
-    /// Every node has its turn once, and then what they sent arrives. No time passes.
+    /// Polls every node once, and then delivers the frames. No time passes.
     pub(crate) fn round(&mut self) {
         let ids: Vec<u64> = self.members.keys().copied().filter(|id| self.suspended != Some(*id)).collect();
         let sent = ids.into_iter().map(|id| (id, self.turn(id))).collect::<Vec<_>>();
         sent.into_iter().for_each(|(from, frames)| self.deliver(from, frames));
     }
 
-    /// Advances a node, and carries out its outputs.
+    /// Polls node `id`, executes its outputs, and returns its outgoing frames.
     fn turn(&mut self, id: u64) -> Vec<OutgoingFrame> {
         let (now, member) = (self.now, self.members.get_mut(&id).unwrap());
         let out = member.turn(now, LogTime::ZERO, self.stalled == Some(id));
@@ -357,7 +357,7 @@ impl<E: Engine> Trio<E> {
         if self.suspended == Some(to) {
             return self.pieces.push((self.now, from, to, frame));
         }
-        let Some(member) = self.members.get_mut(&to) else { return }; // it was never started
+        let Some(member) = self.members.get_mut(&to) else { return }; // the node was never started
         self.recorded.iter_mut().for_each(|recorded| recorded.push((from, to, frame.clone())));
         member.receive(self.now, NodeId(from), frame);
     }

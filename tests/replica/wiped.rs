@@ -1,4 +1,4 @@
-//! Nodes that come back under their id with a wiped disk.
+//! Nodes that restart with their old ID on an empty disk, and the bootstrap rules that make this safe.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::trio::{STEP, Trio};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Entry 1 is on the disks of nodes 1 and 2, and was answered; node 3 was away. Then the disk of node 1 is lost. What is
-/// left of the quorum, node 2, is away when node 3 and the new disk meet.
+/// Returns a cluster in which command 1 is acknowledged and stored only on nodes 1 and 2. The callers then replace the disk of node 1, and
+/// connect it only to node 3.
 fn one_disk_of_two_is_lost<E: Engine>() -> Trio<E> {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 100);
@@ -21,7 +21,7 @@ fn one_disk_of_two_is_lost<E: Engine>() -> Trio<E> {
     trio
 }
 
-/// Whatever happens without node 2 is not decided, and with it nothing is lost.
+/// Asserts that nodes 1 and 3 commit nothing without node 2, and that command 1 survives once node 2 is back.
 fn nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
     for id in [1, 3] {
         trio.propose(id, 2);
@@ -66,8 +66,8 @@ pub(crate) fn a_disk_of_another_bootstrap_is_refused<E: Engine>() {
     assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
 }
 
-/// Node 3 has answered the others, so that they could begin, and stopped before its first write: to it and to the new disk this looks like a new
-/// cluster whose node 2 was not started yet.
+/// Node 3 has responded to the others, so that they could bootstrap, and stopped before its first write. To node 3 and the wiped node 1,
+/// this looks like a new cluster whose node 2 has not started yet.
 pub(crate) fn an_initial_member_does_not_bootstrap_with_a_wiped_one<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.stall(3);
@@ -92,7 +92,7 @@ pub(crate) fn nothing_is_decided_until_all_initial_members_have_met<E: Engine>()
     trio.decide(1, 2);
 }
 
-/// Initial members were started with different lists. If a node waits for one that the others do not know, it has to report that.
+/// The initial members were started with different member lists. A node that waits for a member unknown to the others must report that.
 pub(crate) fn an_initial_member_with_another_list_reports_it<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2, 3, 4]);
@@ -106,13 +106,13 @@ pub(crate) fn an_initial_member_with_another_list_reports_it<E: Engine>() {
     trio.start_among(1, &[1, 2]);
     trio.pass(LONG);
     let notes = trio.replica(3).notes().join("\n");
-    // It knows either the cluster that they bootstrapped without it, or only their list.
+    // Node 3 knows either the cluster that the others bootstrapped without it, or only their list.
     let causes = ["the others were started with another list", "start all of them with the same list"];
     assert!(causes.iter().any(|cause| notes.contains(cause)), "{notes}");
 }
 
-/// The cluster was bootstrapped and has grown, while one initial member still waits for the answer of another. A member that was added
-/// since answers it, too, which does not count.
+/// The cluster has bootstrapped and grown, while an initial member still waits for the response of another. A response from a member that
+/// was added later must not count.
 pub(crate) fn a_message_of_a_new_node_does_not_stop_the_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
@@ -125,8 +125,8 @@ pub(crate) fn a_message_of_a_new_node_does_not_stop_the_bootstrap<E: Engine>() {
     assert!(trio.disk(1).is_bootstrapped());
 }
 
-/// Node 3, which does not vote, was away while node 1 got a new disk, and was added again. Then node 1 leads: and node 3, which has the old
-/// disk recorded, reaches the entry with the new one.
+/// The learner node 3 is away while node 1 gets a new disk, is added again and becomes leader. Node 3 still has the old disk on record, and
+/// must follow node 1 to reach the entry that records the new disk.
 pub(crate) fn who_was_away_follows_a_leader_whose_disk_is_new<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
@@ -146,8 +146,8 @@ pub(crate) fn who_was_away_follows_a_leader_whose_disk_is_new<E: Engine>() {
     assert_eq!(trio.replica(3).refused_stores(), []);
 }
 
-/// Of the quorum that held entry 1 one disk was damaged, and the other is away: so the first is not readmitted. Once the other is back, it
-/// is, and nothing is lost.
+/// Of the quorum that stored command 1, one disk is damaged and the other is unreachable. The damaged node is readmitted only after the
+/// other node is back, so nothing is lost.
 pub(crate) fn a_disk_in_quarantine_is_admitted_again_and_votes_last<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start_in_quarantine(1);
@@ -162,8 +162,7 @@ pub(crate) fn a_disk_in_quarantine_is_admitted_again_and_votes_last<E: Engine>()
     trio.decide(2, 4);
 }
 
-/// A leader without a quorum has as many waiting admin requests as the limit allows. A disk in quarantine adds none to them: it
-/// asks again, and is admitted once there is room.
+/// A leader without a quorum has a full queue of admin requests. The quarantined node retries, and is readmitted once the queue has space.
 pub(crate) fn a_disk_in_quarantine_waits_for_room_among_the_requests_of_the_leader<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
@@ -189,8 +188,7 @@ pub(crate) fn a_disk_in_quarantine_waits_for_room_among_the_requests_of_the_lead
     assert!(members.store(NodeId(damaged)) == Some(own) && members.is_voter(NodeId(damaged)), "{members:?}");
 }
 
-/// That node 4 has another disk is recorded only on that disk, and on that of a leader that was cut off. The next leader does not know it,
-/// and node 4 has to ask again.
+/// Only node 4 and a partitioned leader have recorded the new disk of node 4. The next leader lacks that entry, so node 4 must ask again.
 pub(crate) fn a_disk_admitted_by_a_deposed_leader_asks_the_next_one<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_fourth(false);
@@ -204,7 +202,7 @@ pub(crate) fn a_disk_admitted_by_a_deposed_leader_asks_the_next_one<E: Engine>()
     trio.connect(&[leader, 4]);
     trio.pass(Duration::from_millis(300));
     let known = trio.replica(4).engine().membership().store(NodeId(4));
-    // Raft goes by the newest membership it has been sent, decided or not.
+    // Raft uses the newest membership in its log, committed or not.
     assert_eq!(known == Some(store), !E::CAPABILITIES.holes, "{}", E::NAME);
     trio.connect(&others);
     trio.decide(others[0], 2);
@@ -213,7 +211,7 @@ pub(crate) fn a_disk_admitted_by_a_deposed_leader_asks_the_next_one<E: Engine>()
     assert!(trio.applied(4).contains(&2), "{}: {:?}", E::NAME, trio.replica(4).notes());
 }
 
-/// All were damaged at once. What they held may yet be saved; a new cluster of the same name would hide that it is gone.
+/// All disks were damaged at once. Their data may still be recoverable, and a new cluster of the same name would hide the loss.
 pub(crate) fn no_cluster_is_bootstrapped_on_disks_that_took_the_place_of_others<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
@@ -223,7 +221,6 @@ pub(crate) fn no_cluster_is_bootstrapped_on_disks_that_took_the_place_of_others<
     assert!(!trio.is_answered(2) && (1..=3).all(|id| !trio.disk(id).is_bootstrapped()), "{}", E::NAME);
 }
 
-/// Only Raft has members that wait.
 #[cfg(feature = "raft")]
 #[test]
 fn a_node_that_waits_to_be_added_refuses_no_initial_member() {
@@ -236,7 +233,7 @@ fn a_node_that_waits_to_be_added_refuses_no_initial_member() {
     assert!(notes.contains("node 3 has not answered; start it"), "{notes}");
 }
 
-/// Node 3 starts last, and the transport reports no connections: the others have asked it in vain, and ask again at different times.
+/// Node 3 starts last, and the transport reports no connections. The other nodes have queried node 3 in vain, and retry at different times.
 pub(crate) fn two_decide_if_the_third_stops_as_soon_as_one_can_vote<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);

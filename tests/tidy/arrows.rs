@@ -1,4 +1,4 @@
-//! Which crate may lean on which. The parts meet through the traits of `consensus-api`, never each other.
+//! The allowed dependencies between crates. Engines, storage and transports interact only through the traits of `consensus-api`.
 
 use cargo_metadata::DependencyKind;
 use proc_macro2::{TokenStream, TokenTree};
@@ -7,7 +7,7 @@ use crate::assert_none;
 use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
-/// A package, what of ours it may use, and what of ours its tests may use besides.
+/// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
 const ARROWS: [(&str, &[&str], &[&str]); 17] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
@@ -53,12 +53,12 @@ const ARROWS: [(&str, &[&str], &[&str]); 17] = [
             "quorate-node",
             "quorate-client",
         ],
-        // Of the manual, and of the example kv.
+        // For the manual and the kv example.
         &["quorate-coordination", "quorate-discovery", "quorate-partitions", "quorate-transactions"],
     ),
 ];
 
-/// Programs, tests and measurements: no crate builds on them, so they may use all of ours.
+/// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace crate.
 const LEAVES: [&str; 11] = [
     "quorate-tests",
     "tidy",
@@ -98,14 +98,14 @@ fn arrow_complaint(
     if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
         return Some(forbidden);
     }
-    // A package that is published finds the others by version. What tests need besides is not published with it.
+    // A published package needs versions for its dependencies. Dev-dependencies without a version are not published.
     (has_version == in_tests).then(|| {
         let how = if in_tests { "without" } else { "with" };
         format!("{package} must name {dependency} {how} a version")
     })
 }
 
-/// The testkit depends on these two, so their own `src` would see two copies of their types.
+/// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit tests would see 2 copies of their types.
 fn testkit_complaint(source: &Source) -> Option<String> {
     let below = source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
     let names_it = || {
@@ -117,7 +117,7 @@ fn testkit_complaint(source: &Source) -> Option<String> {
     (below && names_it()).then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
 }
 
-/// A service that uses `quorate` alone can set only what it exports.
+/// Returns a violation for each `options!` struct in `source` that the facade does not export. Users of `quorate` could not set it.
 fn facade_complaints(source: &Source, facade: &[TokenTree]) -> Vec<String> {
     let sequences = sequences(&source.tokens());
     let calls = sequences.iter().flat_map(|tokens| tokens.windows(3));
@@ -134,7 +134,7 @@ fn facade_complaints(source: &Source, facade: &[TokenTree]) -> Vec<String> {
 fn all_that_can_be_set_is_exported_by_the_facade() {
     let files = files("rs");
     let facade = files.iter().find(|source| source.path == "src/config.rs").expect("it is there").tokens();
-    // What is built on the framework has options of its own.
+    // Extensions export their own options.
     let parts = files.iter().filter(|source| !source.path.starts_with("extensions/"));
     assert_none(parts.flat_map(|source| facade_complaints(source, &facade)));
 

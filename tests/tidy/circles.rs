@@ -1,6 +1,6 @@
-//! No two folders of a crate import from each other, directly or through the modules beside them.
+//! No 2 directories of a crate import from each other, directly or through sibling modules.
 //!
-//! Paths that begin with `crate` or `super` count. An item that is named by its re-export in the crate's root does not.
+//! Only paths that begin with `crate` or `super` count. Uses of a re-export in the crate's root are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use crate::assert_none;
 use crate::tokens::{inside, is, is_block, sequences};
 use crate::tree::{Source, files};
 
-/// The folder of a crate, then the names of modules.
+/// A module path: the crate's directory, then the module names.
 type Module = Vec<String>;
 
-/// For each module, the modules beside it that it or its submodules import from.
+/// For each module, the sibling modules from which it or its submodules import.
 type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
 fn module_of(source: &Source) -> Option<Module> {
@@ -22,7 +22,7 @@ fn module_of(source: &Source) -> Option<Module> {
     (!source.is_test()).then(|| [package].into_iter().chain(names).map(String::from).collect())
 }
 
-/// The items named by the path or the tree of paths that `tokens` begin with, seen from the module `path`.
+/// Resolves the path or `use` tree at the start of `tokens`, relative to the module `path`.
 fn items(mut path: Module, tokens: &[TokenTree]) -> Vec<Module> {
     let Some((first, rest)) = tokens.split_first() else { return Vec::new() };
     if let Some(tree) = inside(first).filter(|_| is_block(first)) {
@@ -45,7 +45,7 @@ fn after_separator(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
         .map(|(_, rest)| rest)
 }
 
-/// The items that a module names by paths that begin with `crate` or `super`.
+/// Returns the items that a module names by paths that begin with `crate` or `super`.
 fn named_by(module: &Module, source: &Source) -> Vec<Module> {
     let mut named = Vec::new();
     for tokens in sequences(&source.tokens()) {

@@ -1,10 +1,10 @@
-//! What went wrong in other implementations is listed in `raft/incidents.md` and `paxos/src/pitfalls.rs`: each row names tests that
-//! exist, or says why it needs none, and seeded bugs that are caught.
+//! Checks `raft/incidents.md` and `paxos/src/pitfalls.rs`, which list bugs of other implementations. Each row must name existing tests or
+//! give a reason why it needs none. Each seeded bug in a row must be listed as caught.
 
 use crate::assert_none;
 use crate::tree::{Source, files, in_backticks, page, root};
 
-/// A row: its number, what keeps the incident from happening here, and the names of seeded bugs.
+/// A table row: its number, the tests or the reason that rule out the incident, and the names of seeded bugs.
 struct Row<'a> {
     number: &'a str,
     proof: &'a str,
@@ -21,7 +21,7 @@ fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
     rows.filter(|row| row.number.ends_with(|last: char| last.is_ascii_digit()))
 }
 
-/// Whether there is `chapter::a_test` in the tests of Raft, `path/to/a/file.rs::a_test`, `path/to/a/file`, or `a_test` anywhere.
+/// Returns true if `name` exists. It may be `module::test` in Raft's protocol tests, `path/file.rs::test`, a path, or a function name.
 fn exists(name: &str, sources: &[Source]) -> bool {
     let Some((place, test)) = name.split_once("::") else {
         return root().join(name).exists() || sources.iter().any(|source| source.has_function(name));
@@ -54,7 +54,7 @@ fn every_incident_of_raft_has_its_row_and_what_it_names_exists() {
     assert_sound(&table);
 }
 
-/// The pitfalls that were seeded as bugs of one line when the protocol was modelled: each is one that can be switched on here.
+/// The numbers of the pitfalls that must have a seeded bug, because they were seeded as one-line bugs in the protocol's model.
 const SEEDED: [usize; 17] = [1, 2, 3, 4, 6, 8, 9, 10, 11, 13, 14, 15, 16, 18, 19, 20, 21];
 
 #[test]

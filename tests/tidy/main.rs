@@ -12,7 +12,7 @@ mod skips;
 mod tokens;
 mod tree;
 
-/// Fails with all complaints, one a line.
+/// Panics if there are violations, and lists 1 per line.
 fn assert_none(complaints: impl IntoIterator<Item = String>) {
     let complaints: Vec<String> = complaints.into_iter().collect();
     assert!(complaints.is_empty(), "{} complaints:\n{}\n", complaints.len(), complaints.join("\n"));

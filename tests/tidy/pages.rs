@@ -1,15 +1,15 @@
-//! What is written about the code keeps up with it: front pages, features, dependencies, and the map of `docs/`.
+//! Checks that the documentation matches the code: crate-level docs, features, dependencies, and links.
 
 use crate::assert_none;
 use crate::tree::{Source, files, packages, page, root};
 
-/// A crate's front page: what it is, what it is not, and where things are.
+/// The minimum length of the crate-level docs, which state the crate's scope and layout.
 const FRONT_PAGE_LINES_MIN: usize = 15;
 
-/// The smallest program, as a whole file.
+/// The maximum length of `examples/counter.rs`.
 const COUNTER_LINES_MAX: usize = 40;
 
-/// The example that has all that operators need, without comments and blank lines.
+/// The maximum length of `extensions/cli/examples/service.rs`, without comments and blank lines.
 const SERVICE_LINES_MAX: usize = 60;
 
 fn front_page(text: &str) -> impl Iterator<Item = &str> {
@@ -30,7 +30,7 @@ fn feature_complaints(features: &[String], lib: &str) -> Vec<String> {
     missing.map(|feature| format!("src/lib.rs: the feature `{feature}` is not on the front page")).collect()
 }
 
-/// The names under `[workspace.dependencies]` that are not folders of ours.
+/// Returns the names under `[workspace.dependencies]` that are not path dependencies.
 fn third_parties(manifest: &str) -> Vec<&str> {
     let section = manifest.lines().skip_while(|line| *line != "[workspace.dependencies]").skip(1);
     let lines = section.take_while(|line| !line.starts_with('[')).filter(|line| !line.contains("path = "));
@@ -43,7 +43,7 @@ fn unjustified(manifest: &str, contributing: &str) -> Vec<String> {
     unjustified.map(|name| format!("CONTRIBUTING.md: `{name}` is used but not justified")).collect()
 }
 
-/// What is listed for all members must be used by one, and what one uses must be listed for all.
+/// Returns a violation for each workspace dependency that no member uses, and for each used dependency that the workspace does not list.
 fn stray_dependencies(manifest: &str, used: &[String]) -> Vec<String> {
     let listed = third_parties(manifest);
     let unused = listed.iter().filter(|name| !used.iter().any(|used| used == *name));
@@ -60,7 +60,7 @@ fn unlinked_pages(pages: &[String], maps: &[String]) -> Vec<String> {
     unlinked.map(|path| format!("neither README.md nor ARCHITECTURE.md links {path}")).collect()
 }
 
-/// Pages of `docs/` that source speaks of and that are not there.
+/// Returns a violation for each page of `docs/` that `source` mentions and that does not exist.
 fn missing_pages(source: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let mentions = source.text.split("docs/").skip(1).filter_map(|rest| rest.split_once(".md"));
     let names = mentions
@@ -70,7 +70,7 @@ fn missing_pages(source: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> 
     missing.map(|path| format!("{}: speaks of {path}, which is not there", source.path)).collect()
 }
 
-/// Links of a page to files of this tree that are not there.
+/// Returns a violation for each link in `page` to a local file that does not exist.
 fn broken_links(page: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
     let folder = page.path.rsplit_once('/').map_or(String::new(), |(folder, _)| format!("{folder}/"));
     let inline = page.text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
@@ -81,7 +81,7 @@ fn broken_links(page: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
     broken.map(|target| format!("{}: links to {target}, which is not there", page.path)).collect()
 }
 
-/// The names of all third-party crates that members use, each once.
+/// Returns the names of all third-party crates that members use, without duplicates.
 fn used_third_parties() -> Vec<String> {
     let dependencies = packages().into_iter().flat_map(|package| package.dependencies);
     let mut names: Vec<String> = dependencies.filter(|of| of.path.is_none()).map(|of| of.name).collect();

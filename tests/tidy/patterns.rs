@@ -1,11 +1,11 @@
-//! `docs/dev/patterns.md` is a map: each of the thirty patterns is on it once, and everything that it names exists.
+//! Checks that `docs/dev/patterns.md` lists each of the 30 patterns once, and that every type, file and test that it names exists.
 
 use crate::assert_none;
 use crate::tree::{Source, files, in_backticks, page, root};
 
 const PATTERNS: u64 = 30;
 
-/// A row of a table: the pattern's number, the names of types and of files, what holds, and tests.
+/// A table row: the pattern's number, the implementing types and files, the guarantee, and the tests.
 struct Row<'a> {
     number: u64,
     built: bool,
@@ -23,13 +23,13 @@ fn parse(line: &str) -> Option<Row<'_>> {
     let mut cells = line.strip_prefix('|')?.split('|').map(str::trim);
     let number = cells.next()?.split(' ').next()?.parse().ok()?;
     let (here, holds, tests) = (cells.next()?, cells.next()?, in_backticks(cells.next()?));
-    // What is there in small is there.
+    // A partial implementation with tests counts as built.
     let built = !here.starts_with("not built yet") || !tests.is_empty();
     let (modules, types) = in_backticks(here).into_iter().partition(|name| name.contains('/'));
     Some(Row { number, built, types, modules, holds, tests })
 }
 
-/// Whether some source declares a type or trait of that name.
+/// Returns true if a source file declares a type or trait called `name`.
 fn is_declared(name: &str, sources: &[Source]) -> bool {
     let declarations = ["struct", "enum", "trait", "type"].map(|what| format!("{what} {name}"));
     let ends = |rest: &str| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');

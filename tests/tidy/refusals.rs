@@ -1,5 +1,4 @@
-//! `docs/storage-errors.md` lists all messages of the storage for operators, and every reason why a node
-//! refuses a log. Each such sentence in the sources is checked.
+//! Checks that `docs/storage-errors.md` lists every storage message for operators, and every reason why a node refuses a log.
 
 use proc_macro2::{TokenStream, TokenTree};
 
@@ -7,15 +6,15 @@ use crate::assert_none;
 use crate::tokens::{inside, is, is_block, outside_tests, sequences, string};
 use crate::tree::{Source, files, page};
 
-/// Disks for tests, and the tool, whose output explains itself.
+/// The exempt paths: tests, test disks, and the log tool, whose output is self-explanatory.
 const NOT_HEARD: [&str; 4] =
     ["storage-file/src/tool/", "storage-file/src/simulated", "storage-file/src/faulty.rs", "/tests.rs"];
 
-/// Whose sources decide whether a log is taken up.
+/// The directories whose code decides whether a node accepts a log at its start.
 const STARTERS: [&str; 5] =
     ["consensus-api/src/", "node/src/", "node/replica/src/", "raft/src/", "paxos/src/"];
 
-/// What the storage says, and the words that all storages share.
+/// Returns the messages in `source` if it belongs to the file storage or defines `StorageError`.
 fn said(source: &Source) -> Vec<String> {
     let is_heard = !NOT_HEARD.iter().any(|part| source.path.contains(part));
     let from = match source.path.as_str() {
@@ -25,7 +24,7 @@ fn said(source: &Source) -> Vec<String> {
     from.map(|from| messages(&outside_tests(&source.text[from..]))).unwrap_or_default()
 }
 
-/// The string literals in `tokens`, except those of assertions and attributes, which are for programmers.
+/// Returns the string literals in `tokens`, except those of assertions and attributes, which are for programmers.
 fn messages(tokens: &[TokenTree]) -> Vec<String> {
     let mut found = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
@@ -43,7 +42,7 @@ fn messages(tokens: &[TokenTree]) -> Vec<String> {
     found
 }
 
-/// Why a node does not take up a log: the texts in functions that refuse one.
+/// Returns the messages of the functions in `source` that refuse a log.
 fn reasons(source: &Source) -> Vec<String> {
     if !STARTERS.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();
@@ -60,7 +59,7 @@ fn reasons(source: &Source) -> Vec<String> {
     refusing.flat_map(messages).collect()
 }
 
-/// The words by which an operator finds a sentence: the first that belong together and are always the same.
+/// Returns the first fixed phrase of a message, by which an operator searches the page.
 fn opening(sentence: &str) -> Option<&str> {
     let fixed = sentence
         .split('{')

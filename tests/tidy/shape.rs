@@ -1,11 +1,11 @@
-//! The shape of files: short, captioned, and named after something of the domain.
+//! Rules for source files: a length limit, a module comment, a meaningful name, and seeded bugs on their own lines.
 
 use crate::assert_none;
 use crate::tree::{Source, files};
 
 const LINES_MAX: usize = 800;
 
-/// Names that say nothing about what is inside.
+/// File and directory names that do not describe their contents.
 const EMPTY_NAMES: [&str; 7] = ["util", "utils", "common", "helper", "helpers", "types", "misc"];
 
 fn caption_complaint(source: &Source) -> Option<String> {
@@ -25,7 +25,7 @@ fn name_complaint(source: &Source) -> Option<String> {
     empty.map(|part| format!("{}: `{part}` names nothing; call it after what is inside", source.path))
 }
 
-/// Whether a reader can skip the seeded bug in this line: it is the whole condition of a statement, or changes a condition after the fact.
+/// Returns true if a reader can skip any seeded bug in `line`: the bug is a whole `if` condition, or modifies an existing condition.
 fn bug_is_alone(line: &str) -> bool {
     let Some((before, bug)) = line.split_once("mutated(\"") else { return true };
     let before = before.trim_start();

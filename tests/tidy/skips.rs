@@ -1,9 +1,9 @@
-//! Each line of `tests/skips.txt` is about a test that is there. That nothing else is skipped, tests see to themselves.
+//! Checks that each line of `tests/skips.txt` names an existing test. The tests themselves check that every skip is listed.
 
 use crate::assert_none;
 use crate::tree::{Source, files, page};
 
-/// `suite, engine: chapter::test, perhaps a part of it: why`
+/// Returns a violation if `line` names no existing test. The format is `suite, engine: module::test[, part]: reason`.
 fn complaint(line: &str, sources: &[Source]) -> Option<String> {
     let named = line.split_once(", ").and_then(|(suite, rest)| {
         let test = rest.split(": ").nth(1)?.split(", ").next()?;

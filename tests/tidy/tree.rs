@@ -8,9 +8,9 @@ use proc_macro2::TokenTree;
 
 use crate::tokens;
 
-/// A file of Rust.
+/// A text file of the workspace.
 pub(crate) struct Source {
-    /// Relative to the root, with `/` between its parts.
+    /// The path relative to the workspace root, with `/` as the separator.
     pub(crate) path: String,
     pub(crate) text: String,
 }
@@ -20,38 +20,38 @@ impl Source {
         Self { path: path.into(), text: text.into() }
     }
 
-    /// Whether the file has a function of exactly that name.
+    /// Returns true if the file defines a function called `name`.
     pub(crate) fn has_function(&self, name: &str) -> bool {
         ["(", "<"].iter().any(|behind| self.text.contains(&format!("fn {name}{behind}")))
     }
 
-    /// Whether the file holds tests only.
+    /// Returns true if the file contains only tests or benchmarks.
     pub(crate) fn is_test(&self) -> bool {
         self.path.split('/').any(|part| matches!(part, "tests" | "benches" | "tests.rs"))
     }
 
-    /// The tokens of the file, without documentation and tests.
+    /// Returns the tokens of the file, without documentation and tests.
     pub(crate) fn tokens(&self) -> Vec<TokenTree> {
         tokens::outside_tests(&self.text)
     }
 }
 
-/// The root directory of the workspace.
+/// Returns the root directory of the workspace.
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is tests/tidy")
 }
 
-/// The names between backticks.
+/// Returns the spans of `text` that are in backticks.
 pub(crate) fn in_backticks(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
-/// A file of the root folder; empty if it is not there.
+/// Reads a file by its path from the workspace root. Returns an empty string if the file is missing.
 pub(crate) fn page(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_default()
 }
 
-/// Every file with this ending, in order of its path.
+/// Reads all files with the extension `ending`, sorted by path.
 pub(crate) fn files(ending: &str) -> Vec<Source> {
     let mut paths = Vec::new();
     walk(root(), &mut paths);
@@ -81,7 +81,7 @@ fn walk(folder: &Path, paths: &mut Vec<PathBuf>) {
     }
 }
 
-/// The packages of the workspace, as cargo sees them.
+/// Returns the packages of the workspace, from `cargo metadata`.
 pub(crate) fn packages() -> Vec<Package> {
     MetadataCommand::new().current_dir(root()).no_deps().exec().expect("cargo reads the manifests").packages
 }

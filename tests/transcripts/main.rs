@@ -1,5 +1,5 @@
-//! Scenarios as transcripts: a script, and what came of each line. After a change that is right,
-//! `QUORATE_BLESS=1 cargo test --all-features --test transcripts` writes them anew.
+//! Golden transcripts of engine scenarios: each file holds a script and the result of each line. After an intended change,
+//! `QUORATE_BLESS=1 cargo test --all-features --test transcripts` rewrites the files.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use quorate::engine::Engine;
 use testkit::transcript::play;
 use testkit::transcript::{HardState, check_folder};
 
-/// Plays all scripts of an engine.
+/// Runs all scripts of an engine, and compares the results with the transcripts.
 fn check<E: Engine>(folder: &str, hard_state: Option<HardState>) {
     println!("engine {}", E::NAME);
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts").join(folder);
@@ -21,7 +21,7 @@ fn raft() {
     check::<quorate::Raft>("raft", Some(raft_hard_state));
 }
 
-/// A term without a vote.
+/// Encodes a Raft hard state with this term and no vote.
 #[cfg(feature = "raft")]
 fn raft_hard_state(term: u64) -> bytes::Bytes {
     let (version, no_vote) = (1, [0; 9]);

@@ -1,4 +1,4 @@
-//! A cluster that begins with a state: each initial member was given it, as with a backup.
+//! Clusters whose initial members start with a non-empty state, as after a restore from a backup.
 
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{BRISK, Members, SHORT_SEGMENTS, add, first};
 
-/// Jobs whose snapshots take as long as the test wants.
+/// A list of jobs whose snapshot write blocks until the test opens `gate`.
 #[derive(Clone, Serialize, Deserialize)]
 struct Slow {
     jobs: Vec<String>,
@@ -24,7 +24,7 @@ struct Slow {
     gate: Arc<Gate>,
 }
 
-/// How many more snapshots may be written; any number if `None`.
+/// The number of snapshots that may still be written; unlimited if `None`.
 #[derive(Default)]
 struct Gate(Mutex<Option<u32>>, Condvar);
 
@@ -47,7 +47,7 @@ impl Slow {
     }
 }
 
-/// Starts three initial members that write their given state down, and then no snapshot until their gates are opened.
+/// Starts 3 initial members that write the snapshot of their initial state, and no further snapshot until their gates open.
 fn start_gated(given: &[&str], start: impl Fn(u64, Slow) -> Node<Slow>) -> ([Node<Slow>; 3], [Arc<Gate>; 3]) {
     let machines = [1, 2, 3].map(|id| (id, Slow::of(given)));
     let gates = machines.each_ref().map(|(_, slow)| slow.gate.clone());
@@ -78,7 +78,7 @@ async fn until_bootstrapped<S: StateMachine>(node: &Node<S>) {
     status.wait_for(|status| status.membership.store(node.id()).is_some()).await.unwrap();
 }
 
-/// Where several found a cluster with one state, it is on all members; also on one that joins while the first snapshot is being written.
+/// The initial state also reaches a member that joins while the first regular snapshot is being written.
 pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
@@ -90,13 +90,13 @@ pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: En
     assert_eq!(initial_members[0].propose("c".to_owned()).await, Ok(3));
     let joined = start(4, Slow::of(&[]));
     initial_members[1].add_learner(4, "").await.unwrap();
-    sleep(Duration::from_millis(500)).await; // time to send it the log
+    sleep(Duration::from_millis(500)).await; // time to replicate the log to node 4
     gates.iter().for_each(|gate| gate.set(None));
     assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("abc"));
     stop(initial_members.into_iter().chain([joined])).await;
 }
 
-/// The members stop while they write their first snapshots, so their logs still begin with entry 1, and know of many commits after those.
+/// The members stop during their first regular snapshot. So their logs still begin at entry 1, and record many later commits.
 pub(crate) async fn a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
@@ -120,9 +120,9 @@ pub(crate) async fn a_given_state_reaches_new_nodes_after_a_stop_during_the_firs
     stop(nodes.into_iter().chain([joined])).await;
 }
 
-/// It has the state, so it needs only the log. A snapshot would leave the outcome of its commands unknown.
+/// A lagging initial member has the initial state, so it needs only the log. A snapshot would leave the outcome of its commands unknown.
 pub(crate) async fn an_initial_member_that_lags_at_the_first_entry_gets_its_answers<E: Engine>() {
-    // With a leader the first entry is that of its election, before any command.
+    // With a leader, the first entry is the no-op of the election and not a command.
     if E::CAPABILITIES.leader {
         return;
     }
@@ -141,7 +141,7 @@ pub(crate) async fn an_initial_member_that_lags_at_the_first_entry_gets_its_answ
     stop(nodes).await;
 }
 
-/// An operator has restored a backup on one of three initial members: reads would differ for ever.
+/// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped, the replicas would differ permanently.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
     let members = Members::new();
     let given = |jobs: &[&str]| first::Jobs { waiting: owned(jobs) };
@@ -163,7 +163,7 @@ pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: En
     stop([one, two, three]).await;
 }
 
-/// Members that join get a log without the state from before its first entry.
+/// The log does not contain the initial state, so a member that joins must receive a snapshot.
 pub(crate) async fn a_state_given_at_the_bootstrap_reaches_new_nodes<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
@@ -188,10 +188,10 @@ pub(crate) async fn a_state_given_at_the_bootstrap_reaches_new_nodes<E: Engine>(
     stop([joined, initial_member]).await;
 }
 
-/// An initial member is started with a backup once, and without one from then on, even before the first write.
+/// An initial member is given its state only at its first start. The state must survive a restart even before the first write.
 pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Engine>() {
     let members = Members::new();
-    // There is no leader for a while.
+    // Delay the first election.
     let slow = Timing {
         election_timeout_min: Duration::from_secs(3),
         election_timeout_max: Duration::from_secs(4),
@@ -207,7 +207,7 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
     timeout(Duration::from_secs(60), founded).await.expect("the state is written down");
     three.shutdown().await;
     let three = start(3, &[]);
-    // A write before it has caught up may have an unknown outcome.
+    // A write before the node has caught up may have an unknown outcome.
     three.read(|_| ()).await.unwrap();
     assert_eq!(three.propose(add("c")).await, Ok(3));
     for node in [&one, &two, &three] {

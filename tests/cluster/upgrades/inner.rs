@@ -1,4 +1,4 @@
-//! Services that state no version, and change an enum inside their commands.
+//! State machines without a declared version that change an enum nested in their commands.
 
 use std::marker::PhantomData;
 
@@ -18,14 +18,14 @@ enum Due {
     Within { hours: u8 },
 }
 
-/// Its second variant is another one.
+/// [`Due`] with an incompatible second variant.
 #[derive(Clone, Serialize, Deserialize)]
 enum Changed {
     Now,
     Within { hours: u16 },
 }
 
-/// There is a third one.
+/// [`Due`] with a third variant.
 #[derive(Clone, Serialize, Deserialize)]
 enum Longer {
     Now,
@@ -33,7 +33,7 @@ enum Longer {
     Never,
 }
 
-/// Counts jobs.
+/// A state machine that counts jobs with a due date of type `D`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "")]
 struct Jobs<D>(u64, PhantomData<fn() -> D>);
@@ -58,7 +58,7 @@ fn job<D>(due: D) -> (String, Option<D>) {
     ("a".to_owned(), Some(due))
 }
 
-/// Each variant counts, not only the first: the others would stop at the one that has changed.
+/// The schema check covers every variant, because the other members would stop at a changed variant.
 pub(crate) async fn an_enum_inside_a_command_may_grow_but_not_change<E: Engine>() {
     let members = Members::new();
     let [one, two, three] = [1, 2, 3].map(|id| members.start::<_, E>(id, none::<Due>()).unwrap());

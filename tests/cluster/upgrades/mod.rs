@@ -1,7 +1,6 @@
-//! A service that changes: its second version has another command and a longer state, and reaches one member after the other. And one
-//! that begins with a backup.
+//! Rolling upgrades of a state machine whose second version has another command and a larger state. Also clusters with an initial state.
 
-/// A state machine of jobs that states no version, for the enum `Command` beside it: the job that each command adds.
+/// Defines a state machine `Jobs`, without a declared version, for the enum `Command` in scope. Each arm maps a command to its job.
 macro_rules! jobs_with {
     ($($pattern:pat => $job:expr,)+) => {
         #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -51,7 +50,7 @@ use self::unstated::{
     another_command_waits_until_all_know_it_and_the_old_ones_go_on,
 };
 
-/// Runs every test on one engine, each within a runtime and three minutes.
+/// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
 macro_rules! on_engine {
     ($name:ident, $engine:ty, $($test:ident,)+) => {
         mod $name {
@@ -82,7 +81,7 @@ tests::on_every_engine! { on_engine:
 const SHORT_SEGMENTS: FileLogOptions =
     FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };
 
-/// Jobs, as the service was first released.
+/// Version 0 of the job queue.
 mod first {
     #[derive(serde::Serialize, serde::Deserialize)]
     pub(super) enum Command {
@@ -92,7 +91,7 @@ mod first {
     jobs_with!(Command::Add { job } => job,);
 }
 
-/// The same with urgent jobs.
+/// Version 1 of the job queue, which adds urgent jobs.
 mod second {
     use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
     use serde::{Deserialize, Serialize};
@@ -153,14 +152,14 @@ mod second {
     }
 }
 
-/// Members that restart often need not wait long for the next leader.
+/// Short election timeouts, because these tests restart members often.
 const BRISK: Timing = Timing {
     heartbeat: Duration::from_millis(30),
     election_timeout_min: Duration::from_millis(300),
     election_timeout_max: Duration::from_millis(600),
 };
 
-/// Three members, each with its files in a folder of its own.
+/// A factory for the 3 members of a cluster, each with its own data directory.
 struct Members {
     dir: TempDir,
     network: LocalNetwork,
@@ -211,7 +210,7 @@ fn add_urgent(job: &str) -> second::Command {
     second::Command::AddUrgent { job: job.to_owned(), urgency: 7 }
 }
 
-/// A command that needs an upgrade of node 1 is refused with that reason, at the latest once node 1 has reported its version.
+/// Asserts that a version 1 command is refused because of node 1, at the latest once node 1 has reported its version.
 async fn is_refused(node: &Node<second::Jobs>) {
     let words = "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
     let told = async {
@@ -232,7 +231,7 @@ async fn why_it_stopped<S: StateMachine>(node: &Node<S>) -> String {
     stopped.expect("it stops").unwrap().stopped.clone().unwrap().to_string()
 }
 
-/// The whole way, with requests through each member in between.
+/// A complete rolling upgrade, with requests at each member between the steps.
 async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
@@ -243,7 +242,7 @@ async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E:
     is_refused(&three).await;
     assert_eq!(three.propose(add_as_before("b")).await, Ok(2));
     assert_eq!(two.propose(add("c")).await, Ok(3));
-    // A snapshot that the others can read, should they need it.
+    // The snapshot must stay readable for the members that run version 0.
     three.take_snapshot().await.unwrap();
 
     two.shutdown().await;
@@ -264,7 +263,7 @@ async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E:
     stop([one, two, three]).await;
 }
 
-/// As long as one member is of the first version, the others can go back to it. After that they are refused.
+/// A member can be downgraded while any member runs version 0. After all members are upgraded, a downgrade is refused.
 async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.second::<E>(2), members.second::<E>(3));
@@ -297,7 +296,7 @@ async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: 
     stop([one, two, three]).await;
 }
 
-/// A cluster that begins with a later version: the first request waits until the members have agreed on it.
+/// The first request waits until the members have agreed on the version.
 async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: Engine>() {
     let members = Members::new();
     let nodes = [1, 2].map(|id| members.second::<E>(id));
@@ -309,7 +308,7 @@ async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: 
     stop(nodes.into_iter().chain([last])).await;
 }
 
-/// There are no members to agree with, so the request does not wait for ever.
+/// Without other members no version can be agreed, so the request must time out.
 async fn what_needs_a_later_version_ends_where_no_cluster_is<E: Engine>() {
     let members = Members::new();
     let alone = members.second::<E>(1);

@@ -1,4 +1,4 @@
-//! Services that state no version: changes of a command that would be valid in JSON, and those that the first release documented.
+//! State machines without a declared version: command changes that JSON would tolerate, and those that the first release documented.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Members, add, why_it_stopped};
 
-/// A command has got another field.
+/// A job queue whose command has an additional field.
 mod longer {
     #[derive(serde::Serialize, serde::Deserialize)]
     pub(super) enum Command {
@@ -26,7 +26,7 @@ mod longer {
     jobs_with!(Command::Add { job, urgency } => format!("{job}{urgency}"),);
 }
 
-/// There is another command.
+/// A job queue with an additional command.
 mod more {
     #[derive(serde::Serialize, serde::Deserialize)]
     pub(super) enum Command {
@@ -40,7 +40,7 @@ mod more {
     );
 }
 
-/// What a member answers, once it is known which members can read the command.
+/// Proposes `command`, and returns the reason for its refusal. The node responds once it knows which members can decode the command.
 pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command) -> String {
     match timeout(Duration::from_secs(60), node.propose(command)).await.expect("an answer") {
         Err(Error::Refused { reason }) => reason,
@@ -49,7 +49,7 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
     }
 }
 
-/// Two members would stop at the third one's command, for good.
+/// Without the refusal, 2 members would stop permanently at the third member's command.
 pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
@@ -67,7 +67,7 @@ pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>()
     for (node, count) in [(&one, 2), (&two, 3)] {
         assert_eq!(node.propose(add("c")).await, Ok(count));
     }
-    // It can't read theirs either.
+    // Node 3 cannot decode the commands of the other members either.
     why_it_stopped(&three).await;
     three.shutdown().await;
     let three = members.first::<E>(3);
@@ -75,7 +75,7 @@ pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>()
     stop([one, two, three]).await;
 }
 
-/// New commands at the end of the enum, proposed once all members run the new program: so the first release taught it.
+/// The first release documented this procedure: append new commands to the enum, and propose them once all members are upgraded.
 pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_on<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
@@ -107,7 +107,7 @@ pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_
     stop([one, two, three]).await;
 }
 
-/// Of a command in the first version, and of what replaced its parts: the same bytes are the same form.
+/// Types with the same encoding have the same schema, so a command may replace one by the other.
 #[test]
 fn a_map_is_a_map_however_it_is_kept() {
     let (hashed, sorted) =

@@ -1,4 +1,4 @@
-//! Backends that break one promise each. The suite must fail every one of them, and name that promise.
+//! Backends that each violate 1 promise of their trait. The conformance suite must fail each backend, and name the promise.
 
 pub(crate) mod snapshots;
 mod transports;

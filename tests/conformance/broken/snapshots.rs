@@ -1,4 +1,4 @@
-//! [`Shelf`]: snapshots in memory that outlive their log, with a flaw or without.
+//! [`StoredSnapshots`]: in-memory snapshots that outlive their log, with an optional flaw.
 
 use std::sync::Arc;
 
@@ -9,19 +9,19 @@ use quorate::storage::{IncomingSnapshot, SnapshotReader, SnapshotStorage, Snapsh
 
 use crate::kept_log::{SharedDisk, lock};
 
-/// What is wrong with a [`Shelf`].
+/// A deliberate bug in [`StoredSnapshots`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ShelfFlaw {
     None,
-    /// There from the first chunk on.
+    /// A snapshot is visible from its first chunk on.
     ShowsUnfinished,
-    /// Whichever was finished last.
+    /// The snapshot that finished last wins, even if its index is lower.
     LastFinishedWins,
-    /// Readers read whatever is the newest by now.
+    /// An open reader switches to the newest snapshot.
     PullsFromReaders,
-    /// Reads more than was asked for.
+    /// A read returns more bytes than requested.
     ReadsTooMuch,
-    /// Resumes from what came of any snapshot of the same index, from whichever disk.
+    /// A transfer resumes from a partial snapshot with the same mark, even from another sender's disk.
     MixesDisks,
 }
 
@@ -31,7 +31,7 @@ struct Finished {
     bytes: Bytes,
 }
 
-/// The newest snapshot, and what was last received in part.
+/// The newest finished snapshot, and the last partially received snapshot.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Shelf(Option<Arc<Finished>>, Option<(IncomingSnapshot, BytesMut)>);
 
@@ -82,7 +82,7 @@ struct Writing {
     flaw: ShelfFlaw,
     mark: SnapshotMark,
     bytes: BytesMut,
-    /// What it is received as, if it comes from another node.
+    /// The identity of the transfer, if the snapshot comes from another node.
     delivery: Option<IncomingSnapshot>,
 }
 

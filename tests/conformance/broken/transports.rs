@@ -1,4 +1,4 @@
-//! Transports that break one promise each: a [`LocalTransport`] that is meddled with.
+//! Transports that each violate 1 promise: wrappers around a [`LocalTransport`].
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -17,23 +17,23 @@ use super::assert_breaks;
 enum Flaw {
     /// Flips a bit of large bodies.
     Alters,
-    /// Both parts arrive as one.
+    /// Delivers the head and the body joined in the head.
     JoinsParts,
-    /// Reports everything as from node 3.
+    /// Reports node 3 as the sender of every frame.
     MistakesSender,
-    /// Two neighbours change places now and then.
+    /// Swaps 2 consecutive frames occasionally.
     Reorders,
-    /// Loses one in ten without a report.
+    /// Drops 1 frame in 10 without a report.
     Loses,
-    /// Everything goes in one lane.
+    /// Sends all frames in 1 lane.
     OneLane,
-    /// Takes what it cannot hold.
+    /// Reports success when the queue is full.
     HasNoEnd,
     /// Accepts frames of other clusters.
     TakesStrangers,
     /// Accepts frames to unknown nodes.
     KnowsEverybody,
-    /// Refuses without a reason.
+    /// Does not report refused peers.
     RefusesInSilence,
 }
 

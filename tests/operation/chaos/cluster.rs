@@ -1,4 +1,4 @@
-//! Three nodes in memory whose every wire is a proxy.
+//! [`Cluster`]: 3 nodes with in-memory logs, and a fault-injecting proxy in every TCP connection.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use tests::proxy::{Fault, Wire};
 use tests::selected;
 
-/// Remembers every number it was given, with how often.
+/// A state machine that counts how often each number was applied.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Heard(BTreeMap<u64, u64>);
 
@@ -49,7 +49,7 @@ impl Cluster {
             peers.entry(from).or_default().push((to, wire.address()));
             wires.insert((from, to), wire);
         }
-        // A dead peer is found within a second.
+        // Detect a dead peer within 1 s.
         let options = TcpOptions { silence_max: Duration::from_secs(1), ..TcpOptions::default() };
         let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
             Node::builder("chaos", id, MEMBERS, Heard::default())
@@ -87,7 +87,7 @@ impl Cluster {
         self.node(id).status().connections
     }
 
-    /// Every wire to and from a node.
+    /// Injects `fault` into all connections to and from `victim`.
     pub(crate) fn afflict(&self, victim: u64, fault: Fault) {
         let wires = self.wires.iter().filter(|((from, to), _)| *from == victim || *to == victim);
         wires.for_each(|(_, wire)| wire.set(fault));
@@ -97,7 +97,7 @@ impl Cluster {
         self.wires.values().for_each(|wire| wire.set(Fault::None));
     }
 
-    /// So many writes that are answered, at whichever node does.
+    /// Completes `count` writes. A failed write is retried on the next node.
     pub(crate) async fn write(&mut self, count: usize) {
         for at in 0..count {
             let mut node = at as u64 % 3 + 1;
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    /// Writes at one node after the other, for so long and until one is answered.
+    /// Writes round-robin until `time` has passed and at least 1 write is acknowledged.
     pub(crate) async fn write_for(&mut self, time: Duration) {
         let (begun, answered) = (Instant::now(), self.answered.len());
         for node in MEMBERS.into_iter().cycle() {
@@ -118,23 +118,23 @@ impl Cluster {
         }
     }
 
-    /// So many writes that are answered at one node.
+    /// Completes `count` writes on `node`.
     pub(crate) async fn write_at(&mut self, node: u64, count: usize) {
         for _ in 0..count {
             while !self.try_write(node).await {}
         }
     }
 
-    /// One write of which nothing is asked but its end.
+    /// Proposes 1 write that is not tracked, and returns its result.
     pub(crate) async fn propose(&self, node: u64) -> Result<(), Error> {
         self.node(node).propose((0, Vec::new())).await
     }
 
-    /// A write of a new number: one that was not answered is not written again under its number.
+    /// Writes a new number, and returns true if it is acknowledged. A number is never reused, even after a failure.
     async fn try_write(&mut self, node: u64) -> bool {
         self.next += 1;
         let write = self.node(node).propose((self.next, vec![7; 100]));
-        // A client that is not patient: it asks another node.
+        // Use a short timeout, so that the caller soon tries another node.
         let is_answered = matches!(timeout(Duration::from_millis(500), write).await, Ok(Ok(())));
         if is_answered {
             self.answered.push(self.next);
@@ -142,7 +142,7 @@ impl Cluster {
         is_answered
     }
 
-    /// All that was answered is on all nodes, once, and all nodes hold the same.
+    /// Asserts that every acknowledged write was applied exactly once, and that the nodes agree.
     pub(crate) async fn assert_converged(&mut self) {
         self.write(1).await;
         let mut contents = Vec::new();
@@ -164,7 +164,7 @@ impl Cluster {
     }
 }
 
-/// Runs a test on a new cluster, with its leader and a follower. Then the wires are repaired, and all answered writes must be on all nodes.
+/// Runs `test` on a new cluster, with the IDs of the leader and a follower. Then removes all faults and checks convergence.
 pub(crate) fn on_a_cluster(test: impl AsyncFnOnce(&mut Cluster, u64, u64)) {
     tests::in_time(180, async {
         let mut cluster = Cluster::start().await;

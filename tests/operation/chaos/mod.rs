@@ -10,8 +10,7 @@ use quorate::transport::{ConnectionState, PeerConnection};
 use tests::proxy::Fault;
 use tokio::time::sleep;
 
-/// Every fault in turn on the wires of one follower after the other, while others write: all that was answered is there
-/// in the end, on all nodes, and each write is there once.
+/// Injects each fault into the connections of one node after another, under write load.
 #[test]
 fn what_was_answered_survives_every_fault() {
     on_a_cluster(async |cluster, _, _| {
@@ -33,7 +32,7 @@ fn what_was_answered_survives_every_fault() {
     });
 }
 
-/// A node's frames arrive and it receives none, and the other way round. The others continue under their leader.
+/// Drops all bytes in one direction between the leader and a follower, and then in the other direction. The leader keeps committing.
 #[test]
 fn one_way_silence_stops_no_other_node() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -46,8 +45,8 @@ fn one_way_silence_stops_no_other_node() {
     });
 }
 
-/// A follower gets its leader's messages and cannot reach it. Writes at the follower are not sent meanwhile, so they
-/// wait until the leader is reachable, and none ends with an unknown outcome.
+/// A follower receives from its leader but cannot send to it. The follower holds its proposals until the leader is reachable, so none has
+/// an unknown outcome.
 #[test]
 fn what_a_follower_cannot_forward_waits_for_the_way() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -55,7 +54,7 @@ fn what_a_follower_cannot_forward_waits_for_the_way() {
         let is_cut_off =
             |peer: &PeerConnection| peer.peer == NodeId(leader) && peer.reach == ConnectionState::Closed;
         tests::wait_while(|| !cluster.connections(follower).iter().any(is_cut_off)).await;
-        sleep(Duration::from_millis(500)).await; // it hears heartbeats
+        sleep(Duration::from_millis(500)).await; // the follower receives heartbeats meanwhile
         let heal = async {
             sleep(Duration::from_millis(500)).await;
             cluster.heal();
@@ -65,8 +64,8 @@ fn what_a_follower_cannot_forward_waits_for_the_way() {
     });
 }
 
-/// A wire that breaks again and again, in the middle of frames, brings frames of several connections out of order. None
-/// arrives twice or changed, and nothing is lost that was answered.
+/// A connection that repeatedly breaks within frames reorders the frames of successive connections. No frame is duplicated or corrupted,
+/// and no acknowledged write is lost.
 #[test]
 fn a_flapping_wire_changes_nothing_that_was_answered() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -86,8 +85,8 @@ fn a_flapping_wire_changes_nothing_that_was_answered() {
     });
 }
 
-/// Frames of a connection arrive after its successor, which carries later frames: the receiver accepts one connection
-/// at a time, and nothing comes twice.
+/// Frames of an old connection arrive after later frames of the next connection. The receiver accepts 1 connection per peer at a time, so
+/// no frame is duplicated.
 #[test]
 fn what_comes_in_after_a_later_connection_changes_nothing_that_was_answered() {
     on_a_cluster(async |cluster, leader, follower| {
@@ -105,7 +104,7 @@ fn what_comes_in_after_a_later_connection_changes_nothing_that_was_answered() {
     });
 }
 
-/// A leader whose messages do not arrive steps down, and comes back as a follower.
+/// A leader whose messages are dropped steps down, and rejoins as a follower.
 #[test]
 fn a_leader_that_is_cut_off_gives_way() {
     on_a_cluster(async |cluster, leader, _| {
