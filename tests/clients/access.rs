@@ -28,7 +28,7 @@ fn options() -> ClientOptions {
     ClientOptions { deadline: Duration::from_secs(20), ..ClientOptions::default() }
 }
 
-pub(crate) async fn a_client_does_what_its_secret_allows<E: Engine>() {
+pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let listener = closed_listener(&cluster, 1).await;
     let member = || [(1_u64, listener.local_addr().to_string())];
@@ -49,7 +49,7 @@ pub(crate) async fn a_client_does_what_its_secret_allows<E: Engine>() {
     assert!(refused.is_unreachable() && refused.to_string().contains("asks for a secret"), "{refused}");
 }
 
-pub(crate) async fn operators_change_the_members_through_any_of_them<E: Engine>() {
+pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     cluster.run::<E>(4).await;
     let follower = async {

@@ -63,7 +63,7 @@ async fn cluster<E: Engine>() -> (Vec<Node<Text>>, ClientListener) {
     (nodes, listener.await.unwrap())
 }
 
-pub(crate) async fn a_slow_backup_holds_up_nobody_and_begins_a_new_cluster<E: Engine>() {
+pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     let (nodes, listener) = cluster::<E>().await;
     let operator = admin(listener.local_addr());
     let (to, mut from) = duplex(1 << 10);
@@ -117,7 +117,7 @@ pub(crate) async fn a_slow_backup_holds_up_nobody_and_begins_a_new_cluster<E: En
     assert_eq!(node.propose(1).await, Ok(LETTERS + 1));
 }
 
-pub(crate) async fn a_backup_whose_connection_breaks_is_none<E: Engine>() {
+pub(crate) async fn backup_over_broken_connection_fails<E: Engine>() {
     let (nodes, listener) = cluster::<E>().await;
     let relay = TcpListener::bind(ANY).await.unwrap();
     let address = relay.local_addr().unwrap();

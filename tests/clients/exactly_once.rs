@@ -36,7 +36,7 @@ async fn increment(client: Client<Counter>, end: Arc<AtomicBool>) -> Vec<u64> {
     seen
 }
 
-pub(crate) async fn a_counter_is_incremented_exactly_once_for_each_command<E: Engine>() {
+pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let end = Arc::new(AtomicBool::new(false));
     let clients = [(); 3].map(|()| cluster.client(stubborn()));
@@ -81,7 +81,7 @@ pub(crate) async fn a_counter_is_incremented_exactly_once_for_each_command<E: En
     assert!(told > 100 && faults > 3, "{told} increments through {faults} faults show nothing");
 }
 
-pub(crate) async fn a_client_reads_its_own_writes_on_every_member<E: Engine>() {
+pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let remote = cluster.client(stubborn());
     let near = Client::in_process((1..=3).map(|id| cluster.node(id).clone()), stubborn());
@@ -95,7 +95,7 @@ pub(crate) async fn a_client_reads_its_own_writes_on_every_member<E: Engine>() {
     assert_eq!(remote.execute(&1).await.unwrap().0, 31, "a closed client opens another session");
 }
 
-pub(crate) async fn an_expired_session_is_replaced_when_nothing_can_have_happened<E: Engine>() {
+pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let forgetful = ClientOptions { session_idle_max: Duration::from_millis(1), ..stubborn() };
     let client = cluster.client(forgetful);
@@ -116,7 +116,7 @@ pub(crate) async fn an_expired_session_is_replaced_when_nothing_can_have_happene
 }
 
 /// At the end, none of the client's original members remains.
-pub(crate) async fn a_client_continues_while_all_members_are_replaced<E: Engine>() {
+pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let (client, end) = (cluster.client(ClientOptions::default()), Arc::new(AtomicBool::new(false)));
     let worker = tokio::spawn(increment(client.clone(), end.clone()));

@@ -37,7 +37,7 @@ async fn last_words(stream: &mut TcpStream) -> Vec<u8> {
     words
 }
 
-pub(crate) async fn garbage_is_refused_and_the_port_stays_open<E: Engine>() {
+pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let address = cluster.address(1);
     let mut nonsense: Vec<Vec<u8>> = vec![b"GET / HTTP/1.1\r\nHost: here\r\n\r\n".to_vec(), vec![0xff; 4096]];
@@ -62,7 +62,7 @@ pub(crate) async fn garbage_is_refused_and_the_port_stays_open<E: Engine>() {
     assert!(cluster.client(quick()).execute(&1).await.is_ok(), "the port still serves");
 }
 
-pub(crate) async fn an_announced_request_that_never_comes_delays_no_client<E: Engine>() {
+pub(crate) async fn incomplete_request_delays_no_other_client<E: Engine>() {
     let little = ClientPortOptions { bytes_max: 1 << 20, ..ClientPortOptions::default() };
     let cluster = Cluster::start::<E>(little).await;
     let member = [(1_u64, cluster.address(1).to_string())];
@@ -103,7 +103,7 @@ async fn reply(stream: &mut TcpStream) -> (u8, Bytes) {
     (contents[kind], Bytes::from(contents).slice(kind + 1..))
 }
 
-pub(crate) async fn answers_that_nobody_reads_are_dropped_and_can_be_asked_for_again<E: Engine>() {
+pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>() {
     const COMMANDS: u64 = 10;
     const DROPPED: u8 = 6;
     let frame_max = Duration::from_secs(60);
@@ -140,7 +140,7 @@ pub(crate) async fn answers_that_nobody_reads_are_dropped_and_can_be_asked_for_a
     assert_eq!(client.query(&()).await, Ok(COMMANDS * LONG), "each was carried out once");
 }
 
-pub(crate) async fn a_member_that_is_gone_delays_no_read<E: Engine>() {
+pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     cluster.client(quick()).execute(&1).await.unwrap();
     let members = [(1_u64, "127.0.0.1:1".to_owned()), (2, cluster.address(2).to_string())];
@@ -163,7 +163,7 @@ pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine
     assert!(cluster.client(quick()).execute(&1).await.is_ok(), "another member takes the client");
 }
 
-pub(crate) async fn a_port_serves_with_extreme_options_or_does_not_open<E: Engine>() {
+pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Engine>() {
     let many = ClientPortOptions { requests_max: usize::MAX, ..ClientPortOptions::default() };
     let cluster = Cluster::start::<E>(many).await;
     assert!(cluster.client(quick()).execute(&1).await.is_ok());
@@ -173,7 +173,7 @@ pub(crate) async fn a_port_serves_with_extreme_options_or_does_not_open<E: Engin
 }
 
 /// A failure of the client's machine does not close the connection, so the listener needs keepalive.
-pub(crate) async fn a_quiet_client_is_looked_after<E: Engine>() {
+pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let stream = welcomed(&cluster).await;
     #[cfg(target_os = "linux")]
@@ -185,7 +185,7 @@ pub(crate) async fn a_quiet_client_is_looked_after<E: Engine>() {
     .expect("its connection is probed");
 }
 
-pub(crate) async fn what_members_refuse_reaches_the_client<E: Engine>() {
+pub(crate) async fn member_errors_reach_client<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
     drop(stream.write_all(&hello("counters")).await);
@@ -200,7 +200,7 @@ pub(crate) async fn what_members_refuse_reaches_the_client<E: Engine>() {
     assert!(!refused.may_have_happened(), "{refused}");
 }
 
-pub(crate) async fn silent_strangers_keep_no_client_out<E: Engine>() {
+pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine>() {
     // No timeout expires during this test.
     let frame_max = Duration::from_secs(3600);
     let options = ClientPortOptions { connections_max: 1, frame_max, ..ClientPortOptions::default() };
@@ -216,7 +216,7 @@ pub(crate) async fn silent_strangers_keep_no_client_out<E: Engine>() {
     assert_eq!(words.expect("the oldest makes room"), b"");
 }
 
-pub(crate) async fn who_waits_for_an_answer_is_not_idle<E: Engine>() {
+pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {
     let idle_max = Duration::from_millis(200);
     let cluster = Cluster::start::<E>(ClientPortOptions { idle_max, ..ClientPortOptions::default() }).await;
     for id in 2..=3 {

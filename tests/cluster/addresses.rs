@@ -7,7 +7,7 @@ use quorate::{NodeId, Options, Tcp};
 
 use crate::ledger::{node_of, number, refusal};
 
-pub(crate) async fn an_address_that_leads_nowhere_is_refused<E: Engine>() {
+pub(crate) async fn admin_request_with_invalid_address_is_refused<E: Engine>() {
     let nobody: [(u64, String); 0] = [];
     let listener = Tcp::listen("127.0.0.1:0").await.unwrap();
     let node = node_of::<E>(&[1], 1, MemoryLog::new(), listener.with_peers(1, nobody), &Options::default());

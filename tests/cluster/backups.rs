@@ -70,7 +70,7 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
     held
 }
 
-pub(crate) async fn a_backup_under_load_lacks_nothing_on_any_engine<E: Engine>() {
+pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let (_, session) =
         nodes[0].propose_in_session(SessionOp::Open { idle_max_ms: 3_600_000 }, Bytes::new()).await.unwrap();
@@ -113,7 +113,7 @@ pub(crate) async fn a_backup_under_load_lacks_nothing_on_any_engine<E: Engine>()
     }
 }
 
-pub(crate) async fn newer_snapshots_and_a_stop_do_not_break_a_slow_backup<E: Engine>() {
+pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let network = LocalNetwork::new();
     let log = |id: u64| FileLog::open(dir.path().join(id.to_string())).unwrap();
@@ -151,7 +151,7 @@ pub(crate) async fn newer_snapshots_and_a_stop_do_not_break_a_slow_backup<E: Eng
     stop(nodes).await;
 }
 
-pub(crate) async fn without_a_leader_a_member_backs_up_what_it_has<E: Engine>() {
+pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
     let network = LocalNetwork::new();
     let options = Options { request_deadline: Duration::from_secs(2), ..Options::default() };
     let nodes = on_network::<E>(&network, &options);
@@ -169,7 +169,7 @@ pub(crate) async fn without_a_leader_a_member_backs_up_what_it_has<E: Engine>() 
     stop(nodes).await;
 }
 
-pub(crate) async fn a_restore_that_is_given_up_leaves_the_log_empty<E: Engine>() {
+pub(crate) async fn restore_cancelled_leaves_log_empty<E: Engine>() {
     let backup = backup_of::<E>([0]).await;
     let (dir, new) = (tempfile::tempdir().unwrap(), new_cluster(&[1]));
     let (mut sender, stalled) = tokio::io::duplex(backup.len());
@@ -233,7 +233,7 @@ impl StateMachine for Blind {
     }
 }
 
-pub(crate) async fn a_backup_that_does_not_fit_is_refused_by_name<E: Engine>() {
+pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() {
     async fn refused<E: Engine, S: StateMachine + Default>(
         cluster: &str,
         new: &str,
@@ -275,7 +275,7 @@ pub(crate) async fn a_backup_that_does_not_fit_is_refused_by_name<E: Engine>() {
     assert!(twice.err().unwrap().to_string().contains("not empty"));
 }
 
-pub(crate) async fn what_an_interrupted_restore_left_is_not_begun_with<E: Engine>() {
+pub(crate) async fn restore_over_interrupted_restore_is_refused<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let (mut older, mut newer) = (Vec::new(), Vec::new());
     nodes[0].propose(number(1)).await.unwrap();

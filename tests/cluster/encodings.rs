@@ -64,7 +64,7 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, cause: &str) {
     assert!(matches!(&result, Err(Error::Refused { reason }) if reason.contains(cause)), "{result:?}");
 }
 
-pub(crate) async fn value_that_would_change_is_refused_on_every_path<E: Engine>() {
+pub(crate) async fn value_with_lossy_encoding_is_refused_on_every_path<E: Engine>() {
     let node = lone_node("store", Store::default()).engine::<E>().start().unwrap();
     assert_refused(node.propose(Command::Store(OMITTED)).await, "`skip_serializing_if`");
     assert_refused(node.propose_batch([Command::Clear, Command::Deposit(5)]).await, "`Command::Deposit`");
@@ -83,7 +83,7 @@ pub(crate) async fn value_that_would_change_is_refused_on_every_path<E: Engine>(
     node.shutdown().await;
 }
 
-pub(crate) async fn state_that_cannot_be_restored_is_a_problem_until_a_snapshot_succeeds<E: Engine>() {
+pub(crate) async fn unrestorable_state_is_reported_until_snapshot_succeeds<E: Engine>() {
     let node = lone_node("store", Store::default()).engine::<E>().start().unwrap();
     let mut status = node.watch();
     node.propose(Command::StoreOmitted).await.unwrap();

@@ -66,7 +66,7 @@ fn assert_ended_by(status: &Status, words: &str) {
     assert_ne!(status.role, quorate::runtime::Role::Leader, "who has stopped leads nobody");
 }
 
-pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>() {
+pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
     let of_the_log = [Part::LogWrite, Part::LogDurable];
     let others = [Part::Send, Part::TransportEvent, Part::Clock, Part::Timer, Part::Engine];
     join_all(of_the_log.into_iter().chain(others).map(async |part| {
@@ -90,7 +90,7 @@ pub(crate) async fn a_part_that_panics_ends_its_node_with_the_cause<E: Engine>()
     .await;
 }
 
-pub(crate) async fn a_supervised_task_that_panics_ends_its_node_with_the_cause<E: Engine>() {
+pub(crate) async fn supervised_task_panic_stops_node_with_cause<E: Engine>() {
     // Without the other members, the write waits.
     let node = fused::<E>(
         (1, &[1, 2, 3]),
@@ -113,7 +113,7 @@ fn runs(name: &str) -> bool {
     names.any(|running| running.trim() == name)
 }
 
-pub(crate) async fn a_node_that_panicked_leaves_neither_a_lock_nor_a_thread<E: Engine>() {
+pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     // The thread is named after the node ID, so the ID must differ from those of concurrent tests.
     let id = 7000 + E::NAME.0.len() as u64;
@@ -130,7 +130,7 @@ pub(crate) async fn a_node_that_panicked_leaves_neither_a_lock_nor_a_thread<E: E
     drop(log(dir.path()));
 }
 
-pub(crate) async fn a_snapshot_storage_that_panics_ends_its_node_with_the_cause<E: Engine>() {
+pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
     let fuse = Fuse::default();
     let node = fused::<E>((1, &[1]), MemoryLog::new(), &LocalNetwork::new(), &fuse, Options::default());
     node.propose(number(1)).await.unwrap();
@@ -140,7 +140,7 @@ pub(crate) async fn a_snapshot_storage_that_panics_ends_its_node_with_the_cause<
     assert_ended_by(&end_of(&node).await, "Snapshots on purpose");
 }
 
-pub(crate) async fn a_node_whose_runtime_goes_says_so_and_answers_everyone<E: Engine>() {
+pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (answer, answered) = mpsc::channel();
@@ -182,7 +182,7 @@ fn on_runtime<L>(log: L) -> Fused<L> {
 }
 
 /// The snapshot storage needs the runtime's only thread, so a node that blocked that thread on the storage would deadlock.
-pub(crate) async fn a_snapshot_storage_may_need_the_nodes_only_thread<E: Engine>() {
+pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engine>() {
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (done, is_done) = mpsc::channel();
         thread::spawn(move || {
@@ -249,7 +249,7 @@ impl Behind {
     }
 }
 
-pub(crate) async fn a_snapshot_storage_that_panics_in_a_transfer_ends_its_node_with_the_cause<E: Engine>() {
+pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
     for (part, members) in [(Part::SnapshotSent, 0..2), (Part::SnapshotReceived, 2..3)] {
         let Behind { network, fuses, nodes } = Behind::start::<E>(Default::default(), ApplyOn::Thread).await;
         fuses.iter().for_each(|fuse| fuse.light(part));
@@ -262,7 +262,7 @@ pub(crate) async fn a_snapshot_storage_that_panics_in_a_transfer_ends_its_node_w
 }
 
 /// All nodes share 1 thread, so a receiver that blocked on its snapshot storage would deadlock.
-pub(crate) async fn a_snapshot_that_is_sent_may_need_its_receivers_only_thread<E: Engine>() {
+pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engine>() {
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || {
         current_thread().block_on(async {
@@ -283,7 +283,7 @@ pub(crate) async fn a_snapshot_that_is_sent_may_need_its_receivers_only_thread<E
 }
 
 /// A peer becomes unreachable during a snapshot transfer, and does not return.
-pub(crate) async fn a_snapshot_without_receivers_is_closed<E: Engine>() {
+pub(crate) async fn snapshot_without_receivers_is_closed<E: Engine>() {
     let Behind { network, fuses, nodes: _nodes } =
         Behind::start::<E>(Default::default(), ApplyOn::Thread).await;
     fuses[..2].iter().for_each(|fuse| fuse.light(Part::Bulk));

@@ -18,7 +18,7 @@ use testkit::simulator::Image;
 use crate::endings::end_of;
 use crate::ledger::{FATAL, Ledger, SLOW, alone, in_memory, leader, member, number};
 
-pub(crate) async fn a_slow_state_machine_causes_no_election<E: Engine>() {
+pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let leader = leader(&nodes).await;
     let before = leader.status().generation;
@@ -29,7 +29,7 @@ pub(crate) async fn a_slow_state_machine_causes_no_election<E: Engine>() {
     }
 }
 
-pub(crate) async fn a_panicking_state_machine_stops_its_node_with_the_cause<E: Engine>() {
+pub(crate) async fn state_machine_panic_stops_node_with_cause<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let leader = leader(&nodes).await;
     let answer = leader.propose(number(FATAL)).await;
@@ -41,7 +41,7 @@ pub(crate) async fn a_panicking_state_machine_stops_its_node_with_the_cause<E: E
 }
 
 /// A failed node accepts no more requests, but still closes its log.
-pub(crate) async fn a_failed_node_is_shut_down_once_its_folder_is_free<E: Engine>() {
+pub(crate) async fn failed_node_shutdown_unlocks_directory<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..5 {
         let log = FileLog::open(dir.path()).expect("the folder is free");
@@ -62,7 +62,7 @@ impl Drop for Fragile {
     }
 }
 
-pub(crate) async fn a_panicking_read_fails_alone<E: Engine>() {
+pub(crate) async fn read_panic_fails_only_that_read<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     drop(nodes[0].read(|_| Fragile));
     nodes[0].propose(number(1)).await.unwrap();
@@ -116,7 +116,7 @@ async fn fickle<E: Engine>() -> (Node<Ledger>, Fickle, [Node<Ledger>; 2]) {
     (first, log(id), [id, id + 1].map(|at| nodes[at as usize % 3].clone()))
 }
 
-pub(crate) async fn a_failed_write_stops_the_node_and_the_others_go_on<E: Engine>() {
+pub(crate) async fn log_write_failure_stops_only_that_node<E: Engine>() {
     let (first, log, [other, _third]) = fickle::<E>().await;
     log.mood.store(FAIL, Ordering::SeqCst);
     let _ = first.propose(number(1)).await;
@@ -127,7 +127,7 @@ pub(crate) async fn a_failed_write_stops_the_node_and_the_others_go_on<E: Engine
     assert!(other.read(|ledger| ledger.0.contains(&2)).await.unwrap());
 }
 
-pub(crate) async fn a_node_runs_until_it_is_stopped_or_fails<E: Engine>() {
+pub(crate) async fn run_until_returns_on_signal_or_failure<E: Engine>() {
     let (first, log, [other, _third]) = fickle::<E>().await;
     other.run_until(ready(())).await.unwrap();
     assert!(other.status().stopped.is_some());
@@ -137,7 +137,7 @@ pub(crate) async fn a_node_runs_until_it_is_stopped_or_fails<E: Engine>() {
     assert!(failed.contains("the disk is broken"), "{failed}");
 }
 
-pub(crate) async fn a_leader_whose_disk_hangs_gives_way<E: Engine>() {
+pub(crate) async fn leader_with_hung_disk_steps_down<E: Engine>() {
     let (first, log, [other, _third]) = fickle::<E>().await;
     log.mood.store(HANG, Ordering::SeqCst);
     // The 2 healthy disks are a quorum, so the write commits although the leader's disk hangs.

@@ -63,7 +63,7 @@ async fn add(node: &Node<Sum>, add: u64) -> u64 {
     node.propose(add).await.unwrap()
 }
 
-pub(crate) async fn groups_on_one_port_and_one_log_keep_apart_and_outlast_a_restart<E: Engine>() {
+pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
     for life in 1..=2 {
         let hosts = real_hosts::<E>(folder.path()).await;
@@ -84,7 +84,7 @@ pub(crate) async fn groups_on_one_port_and_one_log_keep_apart_and_outlast_a_rest
     }
 }
 
-pub(crate) async fn idle_groups_rest_and_wake_for_a_request<E: Engine>() {
+pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
     let hosts = local_hosts::<E>();
     let groups: Vec<_> = (1..=6).map(|number| group(&hosts, number)).collect();
     for round in 0..3 {
@@ -110,7 +110,7 @@ pub(crate) async fn idle_groups_rest_and_wake_for_a_request<E: Engine>() {
     tokio::time::timeout(Duration::from_secs(60), read_until_resting).await.unwrap();
 }
 
-pub(crate) async fn the_pulses_of_a_host_do_not_answer_for_its_dead_replica<E: Engine>() {
+pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>() {
     let hosts = local_hosts::<E>();
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
@@ -126,7 +126,7 @@ pub(crate) async fn the_pulses_of_a_host_do_not_answer_for_its_dead_replica<E: E
     members[leader].remove(dead.id()).await.unwrap();
 }
 
-pub(crate) async fn removal_from_a_resting_group_just_after_a_replica_failed_is_refused<E: Engine>() {
+pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: Engine>() {
     let hosts = local_hosts::<E>();
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
@@ -141,7 +141,7 @@ pub(crate) async fn removal_from_a_resting_group_just_after_a_replica_failed_is_
     healthy.remove(failed.id()).await.unwrap();
 }
 
-pub(crate) async fn a_host_whose_log_was_damaged_founds_no_group_alone<E: Engine>() {
+pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
     let start = || {
         let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
@@ -165,7 +165,7 @@ pub(crate) async fn a_host_whose_log_was_damaged_founds_no_group_alone<E: Engine
     assert!(is_refused(), "it has begun again without its data: {:?}", node.status());
 }
 
-pub(crate) async fn a_group_starts_once_and_again_after_it_has_stopped_or_was_removed<E: Engine>() {
+pub(crate) async fn group_restarts_only_after_stop_or_removal<E: Engine>() {
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default());
     let start = || host.group(7, [1], Sum(0)).start();
     let node = start().unwrap();
@@ -185,7 +185,7 @@ pub(crate) async fn a_group_starts_once_and_again_after_it_has_stopped_or_was_re
     wait_while(|| host.status().groups > 0).await;
 }
 
-pub(crate) async fn a_node_without_a_host_is_a_member_of_group_0<E: Engine>() {
+pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
     let network = LocalNetwork::new();
     let hosts = [1, 2].map(|id| local_host::<E>(&network, id, HostConfig::default()));
     let alone =
@@ -208,7 +208,7 @@ async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
     hung.await.unwrap();
 }
 
-pub(crate) async fn a_state_machine_that_hangs_stops_no_other_group<E: Engine>() {
+pub(crate) async fn hung_state_machine_blocks_no_other_group<E: Engine>() {
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().threads(1));
     let start = |number| {
         host.group(number, [1], Sum(0)).config(quick().apply_on(Some(ApplyOn::Thread))).start().unwrap()
@@ -222,7 +222,7 @@ pub(crate) async fn a_state_machine_that_hangs_stops_no_other_group<E: Engine>()
     assert_eq!(add(&a, 1).await, 1);
 }
 
-pub(crate) async fn requests_of_all_groups_share_the_budget_of_their_host<E: Engine>() {
+pub(crate) async fn groups_share_request_budget_of_host<E: Engine>() {
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().request_bytes_max(1 << 10));
     let groups: Vec<_> = (1..=4).map(|number| host.group(number, [1], Sum(0)).start().unwrap()).collect();
     join_all(groups.iter().map(sum)).await;
@@ -241,7 +241,7 @@ pub(crate) async fn requests_of_all_groups_share_the_budget_of_their_host<E: Eng
     try_join_all((0..7).map(|_| groups[1].try_propose(1)).collect::<Vec<_>>()).await.unwrap();
 }
 
-pub(crate) async fn a_host_refuses_with_the_remedy<E: Engine>() {
+pub(crate) async fn host_invalid_call_fails_with_remedy<E: Engine>() {
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default());
     let refusal = |group: Result<Node<Sum>, StartError>| group.unwrap_err().to_string();
     assert!(refusal(host.group(1, [2, 3], Sum(0)).start()).contains("not among the members"));
@@ -257,7 +257,7 @@ pub(crate) async fn a_host_refuses_with_the_remedy<E: Engine>() {
     assert!(refusal(host.group(1, [1], Sum(0)).start()).contains("its host has stopped"));
 }
 
-pub(crate) async fn a_host_ends_with_its_groups_and_frees_its_folder<E: Engine>() {
+pub(crate) async fn host_after_last_group_dropped_unlocks_directory<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
     let host = Host::builder("shop", 1).storage(SharedFileLog::open(folder.path()).unwrap()).engine::<E>();
     let host = host.transport(LocalNetwork::new().transport(1)).start().unwrap();

@@ -75,7 +75,7 @@ fn diary<E: Engine>(dir: &Path, machine: Diary) -> Result<Node<Diary>, StartErro
     node.options(Options { compaction: eager, ..Options::default() }).start()
 }
 
-pub(crate) async fn a_machine_that_keeps_its_state_is_not_replayed<E: Engine>() {
+pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>() {
     let (dir, machine) = (tempfile::tempdir().unwrap(), Diary::default());
     for incarnation in 0..4 {
         let node = diary::<E>(dir.path(), machine.clone()).unwrap();
@@ -90,7 +90,7 @@ pub(crate) async fn a_machine_that_keeps_its_state_is_not_replayed<E: Engine>() 
     }
 }
 
-pub(crate) async fn a_machine_that_is_ahead_of_its_log_does_not_start<E: Engine>() {
+pub(crate) async fn persistent_machine_ahead_of_log_fails_to_start<E: Engine>() {
     let (dir, other, machine) =
         (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Diary::default());
     let node = diary::<E>(dir.path(), machine.clone()).unwrap();
@@ -127,7 +127,7 @@ impl StateMachine for Forgetful {
     }
 }
 
-pub(crate) async fn a_machine_whose_snapshot_cannot_be_read_back_keeps_its_log<E: Engine>() {
+pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let eager = CompactionPolicy { snapshot_every_entries: 5, keep_bytes: 0, ..CompactionPolicy::default() };
     for incarnation in 0..2 {
@@ -175,7 +175,7 @@ impl StateMachine for Sum {
     snapshot_with_serde!();
 }
 
-pub(crate) async fn a_replica_whose_state_differs_stops_and_names_the_entry<E: Engine>() {
+pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
     let network = LocalNetwork::new();
     let nodes = [1, 2, 3].map(|id| {
         let mistakes_at = (id == 2).then_some(13);

@@ -135,7 +135,7 @@ async fn holds_all(node: &Node<Ledger>, acknowledged: &[u64]) {
     assert!(counts.values().all(|count| *count == 1), "and nothing is there twice");
 }
 
-pub(crate) async fn one_node_grows_to_five_and_back_under_load<E: Engine>() {
+pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>() {
     let mut members = Members::found::<E>(&[1]);
     (2..=5).for_each(|id| members.join::<E>(id));
     let load = Load::on(vec![members.node(1)]);
@@ -150,7 +150,7 @@ pub(crate) async fn one_node_grows_to_five_and_back_under_load<E: Engine>() {
     holds_all(&members.node(1), &acknowledged).await;
 }
 
-pub(crate) async fn all_three_nodes_are_replaced_one_by_one_under_load<E: Engine>() {
+pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>() {
     let mut members = Members::found::<E>(&[1, 2, 3]);
     let load = Load::on(vec![members.node(1), members.node(2), members.node(3)]);
     load.goes_on().await;
@@ -172,7 +172,7 @@ pub(crate) async fn all_three_nodes_are_replaced_one_by_one_under_load<E: Engine
     holds_all(&members.node(6), &acknowledged).await;
 }
 
-pub(crate) async fn a_removed_node_stops_disturbing<E: Engine>() {
+pub(crate) async fn removed_node_causes_no_election<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
     let removed = leader % 3 + 1;
     let stays = members.node(leader);
@@ -187,7 +187,7 @@ pub(crate) async fn a_removed_node_stops_disturbing<E: Engine>() {
     stays.propose(number(2)).await.unwrap();
 }
 
-pub(crate) async fn the_leader_itself_is_removed_and_hands_over<E: Engine>() {
+pub(crate) async fn removed_leader_transfers_leadership<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
     let stays: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
     members.node(stays[0]).propose(number(1)).await.unwrap();
@@ -199,7 +199,7 @@ pub(crate) async fn the_leader_itself_is_removed_and_hands_over<E: Engine>() {
     assert_eq!(now.voters(), voters(stays).voters());
 }
 
-pub(crate) async fn what_cannot_be_is_refused_and_did_not_happen<E: Engine>() {
+pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
     let members = Members::found::<E>(&[1, 2, 3]);
     let node = members.node(2);
     node.propose(number(1)).await.unwrap();
@@ -215,7 +215,7 @@ pub(crate) async fn what_cannot_be_is_refused_and_did_not_happen<E: Engine>() {
 
 /// A node loses its disk and restarts with the same ID. The node is refused, reports the refusal, and causes no election.
 /// Then it is removed and added again while it runs.
-pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engine>() {
+pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let (mut members, leader) = Members::led::<E>().await;
     let (wiped, stays) = (leader % 3 + 1, members.node(leader));
     stays.propose(number(1)).await.unwrap();
@@ -237,7 +237,7 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(stays.status().generation, generation, "there was no election");
     stays.propose(number(2)).await.unwrap();
-    let return_of_it = "membership::a_wiped_node_is_refused_and_comes_back_as_a_learner, its return";
+    let return_of_it = "membership::wiped_node_is_refused_and_rejoins_as_learner, its return";
     if !can_take::<E>(return_of_it, Needs::MembershipChange) {
         return;
     }
@@ -255,8 +255,8 @@ pub(crate) async fn a_wiped_node_is_refused_and_comes_back_as_a_learner<E: Engin
 }
 
 /// A node learns of its removal from its own log or, if it was unreachable, from another member. Its requests then fail with that cause.
-pub(crate) async fn a_removed_node_says_so<E: Engine>() {
-    callers_of_a_removed_member_do_not_wait::<E>().await;
+pub(crate) async fn removed_node_reports_removal<E: Engine>() {
+    assert_removed_member_fails_requests_at_once::<E>().await;
     let (mut members, leader) = Members::led::<E>().await;
     let (gone, stays) = (members.node(leader % 3 + 1), members.node(leader));
     let told = async |by_others: Option<bool>| {
@@ -289,7 +289,7 @@ pub(crate) async fn a_removed_node_says_so<E: Engine>() {
     members.stop(leader).await;
 }
 
-pub(crate) async fn without_the_capability_the_request_is_refused<E: Engine>() {
+pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
     let members = Members::found::<E>(&[1]);
     let node = members.node(1);
     node.propose(number(1)).await.unwrap();
@@ -303,7 +303,7 @@ pub(crate) async fn without_the_capability_the_request_is_refused<E: Engine>() {
 
 /// The leader fails before it completes a change. The request at a follower ends with an unknown outcome, long before the timeout of
 /// membership changes (15 min; a test times out after 3 min).
-pub(crate) async fn a_change_whose_leader_is_lost_ends_in_moments<E: Engine>() {
+pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
     let asks = members.node(leader % 3 + 1);
     asks.add_learner(4, "").await.unwrap(); // node 4 does not run, so it never catches up
@@ -323,7 +323,7 @@ pub(crate) async fn a_change_whose_leader_is_lost_ends_in_moments<E: Engine>() {
     assert_eq!(asks.members().await.unwrap().learners(), [NodeId(4)], "that is how it can be known");
 }
 
-pub(crate) async fn members_that_no_entry_has_room_for_are_refused<E: Engine>() {
+pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
     let options = Options { command_bytes_max: 2_000, entry_bytes_max: 2_000, ..Options::default() };
     let node = alone::<E>(MemoryLog::new(), &options);
     let address = "a".repeat(Membership::ADDRESS_BYTES_MAX - 3);
@@ -342,7 +342,7 @@ pub(crate) async fn members_that_no_entry_has_room_for_are_refused<E: Engine>() 
 }
 
 /// Nodes 2 and 3 have timeouts of 1 hour. So a write at the removed member either fails at once, or waits until the test times out.
-async fn callers_of_a_removed_member_do_not_wait<E: Engine>() {
+async fn assert_removed_member_fails_requests_at_once<E: Engine>() {
     let [one, _two, three] = led_by_the_first::<E>().await;
     three.propose(number(0)).await.unwrap();
     one.remove(3).await.unwrap();

@@ -84,7 +84,7 @@ async fn replaced(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
 }
 
 #[tokio::test]
-async fn a_cluster_serves_again_after_all_its_machines_have_moved() {
+async fn cluster_after_all_addresses_change_serves_again() {
     let dir = tempfile::tempdir().unwrap();
     let served = async {
         stop(replaced(dir.path(), &addresses([1, 2, 3, 4])).await).await;

@@ -49,7 +49,7 @@ async fn holds(nodes: &[Node<Ledger>; 3], upto: u64) {
 }
 
 #[tokio::test]
-async fn a_ledger_moves_from_raft_to_multi_paxos_and_back() {
+async fn change_engine_to_multi_paxos_and_back_keeps_data() {
     let [raft, paxos, again] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let written = write_and_stop(start::<Raft>(raft.path()), 0..40).await;
     let covered = move_all::<Raft, MultiPaxos>(raft.path(), paxos.path()).await;
@@ -73,7 +73,7 @@ async fn a_ledger_moves_from_raft_to_multi_paxos_and_back() {
 }
 
 #[tokio::test]
-async fn a_log_keeps_its_engine_where_none_is_named() {
+async fn auto_engine_on_existing_log_keeps_its_engine() {
     assert_ne!(DefaultEngine::NAME, Raft::NAME, "else this shows nothing");
     let dir = tempfile::tempdir().unwrap();
     write_and_stop(start::<Raft>(dir.path()), 0..10).await;
@@ -93,7 +93,7 @@ async fn a_log_keeps_its_engine_where_none_is_named() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_moved_is_refused_with_a_reason() {
+async fn change_engine_on_unsuitable_log_fails_with_reason() {
     let [raft, paxos] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     write_and_stop(start::<Raft>(raft.path()), 0..3).await;
     let log = |dir: &Path| FileLog::open(dir.join("1")).unwrap();

@@ -9,7 +9,7 @@ use quorate::{Node, Status, Tcp};
 use crate::ledger::{Ledger, number};
 
 /// A node refuses unknown peers, and a new node has no log yet that contains the addresses of the other members.
-pub(crate) async fn a_new_node_that_knows_one_member_finds_the_others<E: Engine>() {
+pub(crate) async fn new_node_with_one_address_discovers_other_members<E: Engine>() {
     let mut listeners = try_join_all((1..=4).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let address = |listener: &TcpListener| listener.local_addr().to_string();
     let peers: Vec<(u64, String)> = (1..).zip(listeners.iter().map(address)).collect();

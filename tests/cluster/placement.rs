@@ -70,7 +70,7 @@ pub(crate) async fn nonblocking_machine_may_block_moves_to_thread_permanently<E:
     }
 }
 
-pub(crate) async fn a_state_machine_stays_on_its_thread_if_that_is_set<E: Engine>() {
+pub(crate) async fn machine_with_apply_on_thread_stays_on_thread<E: Engine>() {
     let node = start::<E>(Sleeper(0), NodeConfig::default().apply_on(Some(ApplyOn::Thread)));
     let (_, first) = node.propose(0).await.unwrap();
     assert_ne!(first, format!("{:?}", thread::current().id()));
@@ -79,7 +79,7 @@ pub(crate) async fn a_state_machine_stays_on_its_thread_if_that_is_set<E: Engine
     }
 }
 
-pub(crate) async fn a_snapshot_takes_no_command_along_to_its_thread<E: Engine>() {
+pub(crate) async fn inline_machine_during_snapshot_applies_inline<E: Engine>() {
     let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).snapshot_every_entries(10);
     let node = start::<E>(Sleeper(0), config);
     let here = format!("{:?}", thread::current().id());

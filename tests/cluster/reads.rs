@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, leader, number, on_network};
 
-pub(crate) async fn a_read_waits_for_no_write_that_came_after_it<E: Engine>() {
+pub(crate) async fn read_does_not_wait_for_later_writes<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     nodes[0].propose(number(1)).await.unwrap();
     let read = nodes[1].read(|ledger| ledger.0.len());
@@ -27,7 +27,7 @@ pub(crate) async fn a_read_waits_for_no_write_that_came_after_it<E: Engine>() {
 
 const HOUR: ReadLevel = ReadLevel::Stale { max_lag: Duration::from_secs(3600) };
 
-pub(crate) async fn reads_of_every_level_see_what_they_promise<E: Engine>() {
+pub(crate) async fn reads_at_every_level_meet_their_guarantee<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let mut seen = 0;
     for round in 1..=50_usize {
@@ -43,7 +43,7 @@ pub(crate) async fn reads_of_every_level_see_what_they_promise<E: Engine>() {
     }
 }
 
-pub(crate) async fn a_read_of_an_entry_that_does_not_come_ends_at_its_deadline<E: Engine>() {
+pub(crate) async fn read_of_unreached_index_times_out<E: Engine>() {
     let options = Options { request_deadline: Duration::from_secs(2), ..Options::default() };
     let nodes = in_memory::<E>(&options);
     let (index, _) = nodes[0].propose_indexed(number(1)).await.unwrap();
@@ -52,7 +52,7 @@ pub(crate) async fn a_read_of_an_entry_that_does_not_come_ends_at_its_deadline<E
 }
 
 /// A partitioned follower serves stale reads until its state is older than `max_lag`.
-pub(crate) async fn a_node_cut_off_answers_stale_reads_until_its_state_is_too_old<E: Engine>() {
+pub(crate) async fn partitioned_node_serves_stale_reads_until_max_lag<E: Engine>() {
     let network = LocalNetwork::new();
     let nodes = on_network::<E>(&network, &Options::default());
     let leader = leader(&nodes).await;
@@ -106,7 +106,7 @@ fn with_leases<E: Engine>() -> E::Options {
 }
 
 /// A partitioned leader cannot confirm its leadership with a quorum, so any read that it serves relies on its lease.
-pub(crate) async fn a_leader_that_is_cut_off_answers_from_its_lease<E: Engine>() {
+pub(crate) async fn partitioned_leader_serves_lease_reads<E: Engine>() {
     let network = LocalNetwork::new();
     let start = |id: u64| -> Node<Ledger> {
         let node = local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default());

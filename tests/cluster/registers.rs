@@ -33,7 +33,7 @@ async fn stop(node: Registers, directory: &Path, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_lost_its_disk_comes_back_with_what_the_others_hold() {
+async fn node_after_disk_loss_recovers_from_peers() {
     let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let all = [1, 2, 3];
     let one = start(&network, dir.path(), 1, all).await.unwrap();
@@ -112,7 +112,7 @@ async fn refusal(config: impl Into<RegistersConfig>) -> String {
 }
 
 #[tokio::test]
-async fn a_wait_outside_of_its_range_is_refused_with_name_value_and_range() {
+async fn timeout_out_of_range_is_refused_with_name_and_range() {
     let config = RegistersConfig::new("registers", 1, [1]);
     assert_eq!(
         refusal(config.clone().retry_after(Duration::ZERO)).await,
@@ -138,7 +138,7 @@ async fn the_released_options_have_the_same_defaults_and_checks() {
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
 #[tokio::test(start_paused = true)]
-async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
+async fn options_at_range_bounds_serve_and_go_idle() {
     let mut options = Vec::new();
     let _ = RegistersConfig::default().choose(&mut |option, range| {
         // With a retry interval of a year, a lost message would stall requests for a year.
@@ -177,7 +177,7 @@ async fn with_either_end_of_each_range_nodes_serve_and_then_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_and_the_end_of_a_node_are_reported() {
+async fn full_disk_and_panic_are_reported() {
     let (network, does) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
     let mut keepers = Vec::new();
     for id in 1..=3_u64 {
@@ -208,7 +208,7 @@ async fn a_full_disk_and_the_end_of_a_node_are_reported() {
 /// Nodes of 2 different clusters have each other's addresses. Neither finds a majority, and both report the reason.
 #[cfg(feature = "tcp")]
 #[tokio::test]
-async fn the_refusal_of_a_keeper_is_reported() {
+async fn peer_of_other_cluster_is_refused_with_reason() {
     use quorate::Tcp;
     use quorate::transport::TcpListener;
 

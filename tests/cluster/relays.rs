@@ -121,7 +121,7 @@ impl Cluster {
     }
 }
 
-pub(crate) async fn a_follower_a_little_behind_gets_no_snapshot<E: Engine>() {
+pub(crate) async fn slightly_lagging_follower_gets_no_snapshot<E: Engine>() {
     let cluster = Cluster::keeping::<E>(256 << 10);
     cluster.node(1).propose(1).await.unwrap();
     // The first snapshot, of the initial state, retains no log. So every node must have that snapshot before one falls behind.
@@ -145,7 +145,7 @@ pub(crate) async fn a_follower_a_little_behind_gets_no_snapshot<E: Engine>() {
     assert_eq!([1, 2, 3].map(|id| cluster.sent(id)), [0, 0, 0]);
 }
 
-pub(crate) async fn a_follower_sends_a_snapshot_and_the_leader_none<E: Engine>() {
+pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     let mut cluster = Cluster::start::<E>();
     let (leader, follower, away) = cluster.leave_one_behind().await;
     cluster.start_node::<E>(away);
@@ -157,7 +157,7 @@ pub(crate) async fn a_follower_sends_a_snapshot_and_the_leader_none<E: Engine>()
 
 /// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of 2 members at the same index may differ in their
 /// bytes, so a transfer cannot resume from another sender.
-pub(crate) async fn the_leader_sends_when_its_follower_is_gone_midway<E: Engine>() {
+pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     let mut cluster = Cluster::start::<E>();
     let (leader, follower, away) = cluster.leave_one_behind().await;
     cluster.pieces_max[follower as usize - 1].store(1, Ordering::SeqCst);
@@ -178,7 +178,7 @@ pub(crate) async fn the_leader_sends_when_its_follower_is_gone_midway<E: Engine>
 }
 
 /// A node that restarts while it receives a snapshot gets only the remaining chunks.
-pub(crate) async fn a_restarted_receiver_resumes_where_it_was<E: Engine>() {
+pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     /// The number of chunks, out of 11, that arrive before the restart.
     const PIECES: usize = 8;
     let mut cluster = Cluster::start::<E>();

@@ -8,7 +8,7 @@ use quorate::{CompactionPolicy, Error, FileLog, Options};
 
 use crate::ledger::{OnDisk, node_of, number};
 
-pub(crate) async fn a_node_that_was_away_catches_up<E: Engine>() {
+pub(crate) async fn node_after_short_downtime_catches_up_from_log<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(Options::default()).await;
     cluster.node(1).propose(number(1)).await.unwrap();
     let (leader, away) = cluster.leader_and_follower().await;
@@ -28,7 +28,7 @@ fn eager() -> Options {
     Options { compaction, ..Options::default() }
 }
 
-pub(crate) async fn a_node_that_was_away_too_long_gets_a_snapshot<E: Engine>() {
+pub(crate) async fn node_after_long_downtime_gets_snapshot<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(eager()).await;
     cluster.node(1).propose(number(0)).await.unwrap();
     let (leader, away) = cluster.leader_and_follower().await;
@@ -48,7 +48,7 @@ pub(crate) async fn a_node_that_was_away_too_long_gets_a_snapshot<E: Engine>() {
     assert_eq!(cluster.node(away).read(|ledger| ledger.0.clone()).await, Ok(all));
 }
 
-pub(crate) async fn the_log_is_trimmed_behind_snapshots<E: Engine>() {
+pub(crate) async fn log_is_compacted_after_snapshots<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(eager()).await;
     for count in 0..400 {
         cluster.node(1).propose((count, vec![7; 1000])).await.unwrap();
@@ -64,7 +64,7 @@ pub(crate) async fn the_log_is_trimmed_behind_snapshots<E: Engine>() {
     assert!(snapshots <= 2, "{snapshots} snapshot files are left");
 }
 
-pub(crate) async fn a_snapshot_is_taken_when_it_is_asked_for<E: Engine>() {
+pub(crate) async fn snapshot_on_request_is_taken_on_that_node_only<E: Engine>() {
     let compaction = CompactionPolicy { snapshot_every_bytes: 0, ..CompactionPolicy::default() };
     let mut cluster = OnDisk::start::<E>(Options { compaction, ..Options::default() }).await;
     for count in 0..20 {
@@ -102,7 +102,7 @@ fn identity<E: Engine>(node: u64) -> quorate::storage::Identity {
     }
 }
 
-pub(crate) async fn other_members_than_the_log_says_are_reported<E: Engine>() {
+pub(crate) async fn initial_members_differing_from_log_cause_warning<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let start = |members: &[u64]| {
         let log = FileLog::open(dir.path().join("1")).unwrap();

@@ -45,7 +45,7 @@ async fn fill(node: &Node<Ledger>) -> u64 {
     panic!("the disk is never full");
 }
 
-pub(crate) async fn a_full_disk_refuses_requests_and_takes_them_again_once_there_is_room<E: Engine>() {
+pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let plan = FaultPlan::default();
     let start = || alone::<E>(log_on(&plan, dir.path()), &Options::default());
@@ -107,7 +107,7 @@ async fn keep_pace(follower: &Node<Ledger>) {
     }
 }
 
-pub(crate) async fn a_full_disk_of_one_member_leaves_the_others_at_work<E: Engine>() {
+pub(crate) async fn full_disk_on_follower_does_not_stop_cluster<E: Engine>() {
     let Trio { nodes, plan, roles: [_, full, _], .. } = &Trio::start::<E>().await;
     let refused = nodes[*full].propose(number(1)).await;
     assert_eq!(refused, Err(Error::StorageFull));
@@ -118,7 +118,7 @@ pub(crate) async fn a_full_disk_of_one_member_leaves_the_others_at_work<E: Engin
 }
 
 /// Replicated entries must not use up the space that is reserved for votes.
-pub(crate) async fn a_member_whose_disk_is_full_still_votes<E: Engine>() {
+pub(crate) async fn member_with_full_disk_still_votes<E: Engine>() {
     let Trio { nodes, network, plan, roles: [leader, full, third], .. } = &Trio::start::<E>().await;
     network.isolate(*leader as u64 + 1);
     let mut status = nodes[*third].watch();

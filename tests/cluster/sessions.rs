@@ -60,7 +60,7 @@ pub(crate) async fn commands_in_and_outside_sessions_keep_their_order<E: Engine>
     assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok((1..=100).collect()));
 }
 
-pub(crate) async fn an_idle_session_expires_through_the_log_and_says_so<E: Engine>() {
+pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let (idle, busy) = (open(&nodes[0], 1).await, open(&nodes[0], HOUR).await);
     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -75,7 +75,7 @@ pub(crate) async fn an_idle_session_expires_through_the_log_and_says_so<E: Engin
     assert_eq!(nodes[0].read(|ledger| ledger.0.clone()).await, Ok(vec![2]));
 }
 
-pub(crate) async fn answers_outlive_snapshots_and_restarts<E: Engine>() {
+pub(crate) async fn session_responses_survive_snapshots_and_restarts<E: Engine>() {
     let eager = CompactionPolicy { snapshot_every_entries: 10, keep_bytes: 0, ..CompactionPolicy::default() };
     let mut cluster = OnDisk::start::<E>(Options { compaction: eager, ..Options::default() }).await;
     let session = open(cluster.node(1), HOUR).await;

@@ -15,7 +15,7 @@ use crate::parts::{Fuse, Fused, Part};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The status shows the last change even if no heartbeat or other distant timer fires afterwards.
-pub(crate) async fn the_last_change_shows_at_once<E: Engine>() {
+pub(crate) async fn status_shows_last_change_without_timer<E: Engine>() {
     let clock = Fused(SystemClock::new(), Fuse::default());
     let node = lone_node("ledger", Ledger::default()).clock(clock.clone()).engine::<E>().start().unwrap();
     node.propose(number(1)).await.unwrap();
@@ -29,7 +29,7 @@ pub(crate) async fn the_last_change_shows_at_once<E: Engine>() {
 }
 
 /// The leader's status includes acknowledgements that arrive after the entry is committed.
-pub(crate) async fn an_idle_leader_shows_that_all_hold_its_log<E: Engine>() {
+pub(crate) async fn idle_leader_status_shows_all_peers_matched<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let leader = leader(&nodes).await;
     let all_hold_it = |status: &Status| {

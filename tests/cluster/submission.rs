@@ -20,7 +20,7 @@ impl StateMachine for Sink {
     snapshot_with_serde!();
 }
 
-pub(crate) async fn writes_of_several_turns_share_an_entry<E: Engine>() {
+pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
     let folder = tempfile::tempdir().unwrap();
     let node = lone_node("gathering", Sink).storage(FileLog::open(folder.path()).unwrap());
     let node = node.engine::<E>().start().unwrap();

@@ -73,7 +73,7 @@ async fn found<E: Engine>(dir: &Path, members: &[u64]) {
     }
 }
 
-pub(crate) async fn a_cluster_bootstrapped_from_a_survivor_holds_all_its_data<E: Engine>() {
+pub(crate) async fn cluster_bootstrapped_from_survivor_keeps_its_data<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let written = write_and_stop::<E>(dir.path(), 0..50).await;
     assert_eq!(written, (0..50).collect::<Vec<_>>());
@@ -98,7 +98,7 @@ async fn all_hold_and_stop(nodes: [Node<Ledger>; 3], upto: u64) {
     stop(nodes).await;
 }
 
-pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_former_members<E: Engine>() {
+pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     write_and_stop::<E>(dir.path(), 0..30).await;
     found::<E>(dir.path(), &[1]).await;
@@ -131,7 +131,7 @@ pub(crate) async fn a_survivor_grows_back_to_three_and_refuses_former_members<E:
     one.shutdown().await;
 }
 
-pub(crate) async fn the_survivor_that_lacks_less_is_found<E: Engine>() {
+pub(crate) async fn survivor_with_longer_log_compares_greater<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     write_and_stop::<E>(dir.path(), 0..30).await;
     {

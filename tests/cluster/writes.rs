@@ -17,7 +17,7 @@ use crate::ledger::{Ledger, in_memory, leader, member, number};
 use crate::parts::{Fuse, Fused};
 
 /// The frame size limit applies to the frames that a member sends, not to those that it receives.
-pub(crate) async fn a_member_with_short_frames_takes_the_long_commands_of_others<E: Engine>() {
+pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Engine>() {
     let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let peers: Vec<_> = (1..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
     let start = |(id, listener): (u64, TcpListener)| {
@@ -47,7 +47,7 @@ pub(crate) async fn writes_of_one_handle_keep_their_order<E: Engine>() {
     }
 }
 
-pub(crate) async fn dropping_the_future_does_not_take_the_write_back<E: Engine>() {
+pub(crate) async fn dropped_future_does_not_cancel_write<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     leader(&nodes).await;
     for node in &nodes {
@@ -59,7 +59,7 @@ pub(crate) async fn dropping_the_future_does_not_take_the_write_back<E: Engine>(
     }
 }
 
-pub(crate) async fn a_command_over_the_limit_is_refused_and_did_not_happen<E: Engine>() {
+pub(crate) async fn oversized_command_is_refused_without_effect<E: Engine>() {
     let small = Options { command_bytes_max: 100, ..Options::default() };
     let nodes = in_memory::<E>(&small);
     let refused = nodes[1].propose((1, vec![0; 200])).await.unwrap_err();
@@ -69,7 +69,7 @@ pub(crate) async fn a_command_over_the_limit_is_refused_and_did_not_happen<E: En
 }
 
 /// Under concurrent writes, the commands of a batch stay adjacent and get their own responses.
-pub(crate) async fn a_batch_stays_together<E: Engine>() {
+pub(crate) async fn batch_under_concurrent_writes_stays_contiguous<E: Engine>() {
     let nodes = in_memory::<E>(&Options { entry_bytes_max: 300, ..Options::default() });
     let mut batches = Vec::new();
     let mut singles = Vec::new();
@@ -96,7 +96,7 @@ pub(crate) async fn a_batch_stays_together<E: Engine>() {
     assert_eq!(nodes[1].propose_batch([]).await, Ok(Vec::new()));
 }
 
-pub(crate) async fn a_batch_over_a_limit_is_refused_and_none_of_it_happened<E: Engine>() {
+pub(crate) async fn oversized_batch_is_refused_without_effect<E: Engine>() {
     let small = Options { command_bytes_max: 100, entry_bytes_max: 1000, ..Options::default() };
     let nodes = in_memory::<E>(&small);
     let sizes = |sizes: [usize; 3]| sizes.map(|bytes| (1, vec![0; bytes]));
@@ -107,7 +107,7 @@ pub(crate) async fn a_batch_over_a_limit_is_refused_and_none_of_it_happened<E: E
     assert_eq!(nodes[1].propose_batch(sizes([1, 1, 90])).await, Ok(vec![1, 2, 3]));
 }
 
-pub(crate) async fn a_full_budget_is_busy_and_waiting_gets_through<E: Engine>() {
+pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 2000, ..Options::default() };
     let nodes = in_memory::<E>(&small);
     let node = &nodes[0];
@@ -122,7 +122,7 @@ pub(crate) async fn a_full_budget_is_busy_and_waiting_gets_through<E: Engine>() 
 }
 
 /// A request as large as the whole budget is admitted at once, which proves that earlier requests released their shares.
-pub(crate) async fn requests_leave_all_their_room_however_they_end<E: Engine>() {
+pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let [node, b, c] = in_memory::<E>(&small);
     let whole = async || node.try_propose((0, vec![0; 3990])).await;
@@ -148,7 +148,7 @@ pub(crate) async fn requests_leave_all_their_room_however_they_end<E: Engine>() 
 }
 
 /// The task that proposed the waiting write does not poll it, and sends another request to the node.
-pub(crate) async fn a_write_that_waits_for_room_and_is_left_alone_keeps_nobody_back<E: Engine>() {
+pub(crate) async fn unpolled_write_waiting_for_budget_blocks_no_other<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let nodes = in_memory::<E>(&small);
     let first = nodes[0].propose((1, vec![0; 3990]));
@@ -160,14 +160,14 @@ pub(crate) async fn a_write_that_waits_for_room_and_is_left_alone_keeps_nobody_b
 }
 
 /// A task that awaits many writes stores and moves as many futures.
-pub(crate) async fn a_write_under_way_takes_little_room<E: Engine>() {
+pub(crate) async fn write_future_is_small<E: Engine>() {
     let nodes = in_memory::<E>(&Options::default());
     let write = nodes[0].propose(number(1));
     assert!(size_of_val(&write) <= 32, "{} bytes", size_of_val(&write));
     assert_eq!(write.await, Ok(1));
 }
 
-pub(crate) async fn without_a_majority_nothing_is_acknowledged<E: Engine>() {
+pub(crate) async fn write_without_majority_is_not_acknowledged<E: Engine>() {
     let [a, b, c] = in_memory::<E>(&Options::default());
     a.propose(number(1)).await.unwrap();
     b.shutdown().await;
@@ -182,7 +182,7 @@ pub(crate) async fn without_a_majority_nothing_is_acknowledged<E: Engine>() {
 }
 
 /// Shutdown also completes the requests that wait for budget, and all later requests.
-pub(crate) async fn shutting_down_answers_everyone<E: Engine>() {
+pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let nodes = in_memory::<E>(&small);
     let node = leader(&nodes).await;
@@ -202,7 +202,7 @@ pub(crate) async fn shutting_down_answers_everyone<E: Engine>() {
     assert!(node.status().stopped.is_some());
 }
 
-pub(crate) async fn a_request_that_waits_for_room_fails_when_the_runtime_stops<E: Engine>() {
+pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engine>() {
     let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let within = runtime.enter();
@@ -218,7 +218,7 @@ pub(crate) async fn a_request_that_waits_for_room_fails_when_the_runtime_stops<E
     }
 }
 
-pub(crate) async fn a_write_that_none_follows_reaches_every_node_without_a_heartbeat<E: Engine>() {
+pub(crate) async fn last_write_is_applied_everywhere_without_heartbeat<E: Engine>() {
     let (network, clock) = (LocalNetwork::new(), Fused(SystemClock::new(), Fuse::default()));
     let nodes = [1, 2, 3].map(|id| {
         let node = local_node(&network, "standstill", id, &[1, 2, 3], Ledger::default());

@@ -61,7 +61,7 @@ impl StateMachine for Wrong {
 }
 
 #[test]
-fn a_broken_promise_of_the_state_machine_is_named() {
+fn flawed_state_machines_are_rejected_with_promise() {
     let promises = ["1 (Deterministic)", "2 (Total)", "3 (Restorable)"];
     for (how, promise) in (1..).zip(promises) {
         let make = || Wrong { how, ..Wrong::default() };

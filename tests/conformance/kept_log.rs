@@ -251,7 +251,7 @@ impl LogReader for KeptReader {
 }
 
 #[test]
-fn without_a_flaw_it_keeps_all_promises() {
+fn log_without_flaw_conforms() {
     let fresh = || {
         let disk = SharedDisk::default();
         move || KeptLog::on(&disk, Flaw::None, ShelfFlaw::None)

@@ -178,7 +178,7 @@ async fn until_all_is_given_back(before: usize) {
     println!("afterwards: {} KiB", held() >> 10);
 }
 
-async fn requests_that_cannot_be_carried_out_wait_in_their_sockets<E: Engine>() {
+async fn requests_without_majority_stay_within_budget<E: Engine>() {
     let _alone = ALONE.lock().await;
     let member = <Member>::start::<E>(3, NEVER).await;
     let (requests, sent) = (query(REQUEST_BYTES), AtomicUsize::new(0));
@@ -195,7 +195,7 @@ async fn requests_that_cannot_be_carried_out_wait_in_their_sockets<E: Engine>() 
     member.node.shutdown().await;
 }
 
-async fn answers_that_nobody_reads_stay_within_their_budget<E: Engine>() {
+async fn unread_responses_stay_within_budget<E: Engine>() {
     let _alone = ALONE.lock().await;
     let member = <Member>::start::<E>(1, NEVER).await;
     write(&member.node, 1).await;
@@ -214,7 +214,7 @@ async fn answers_that_nobody_reads_stay_within_their_budget<E: Engine>() {
     member.node.shutdown().await;
 }
 
-async fn large_answers_to_the_commands_of_one_entry_stay_within_their_budget<E: Engine>() {
+async fn large_responses_of_one_entry_stay_within_budget<E: Engine>() {
     let _alone = ALONE.lock().await;
     let member = Member::<Verbose>::start::<E>(1, NEVER).await;
     let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1))).await.concat();
@@ -242,7 +242,7 @@ async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
     clients
 }
 
-async fn clients_that_vanish_give_everything_back<E: Engine>() {
+async fn vanished_clients_release_their_memory<E: Engine>() {
     let _alone = ALONE.lock().await;
     // A process that exits closes its connections. After a power loss only a timeout closes them.
     for (closes, patience) in [(true, NEVER), (false, Duration::from_secs(1))] {
@@ -260,8 +260,8 @@ async fn clients_that_vanish_give_everything_back<E: Engine>() {
 }
 
 tests::on_every_engine! { tests::each: async
-    requests_that_cannot_be_carried_out_wait_in_their_sockets,
-    answers_that_nobody_reads_stay_within_their_budget,
-    large_answers_to_the_commands_of_one_entry_stay_within_their_budget,
-    clients_that_vanish_give_everything_back,
+    requests_without_majority_stay_within_budget,
+    unread_responses_stay_within_budget,
+    large_responses_of_one_entry_stay_within_budget,
+    vanished_clients_release_their_memory,
 }

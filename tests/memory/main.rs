@@ -119,7 +119,7 @@ async fn write(node: &Node<Weight>, bytes: usize) {
 /// Serializes the tests, because the allocator's statistics cover the whole process.
 static ALONE: Mutex<()> = Mutex::const_new(());
 
-async fn a_cluster_holds_what_its_budgets_say_and_a_constant<E: Engine>() {
+async fn cluster_under_load_stays_within_budgets<E: Engine>() {
     let _alone = ALONE.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster::<E>(dir.path()).await;
@@ -199,7 +199,7 @@ async fn move_between_writes(node: &Node<Shelf>, mut from: DuplexStream, to: &mu
     }
 }
 
-async fn a_backup_takes_no_memory_for_the_state_and_holds_up_no_write<E: Engine>() {
+async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let _alone = ALONE.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let node = lone_node("shelf", Shelf::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
@@ -241,14 +241,14 @@ macro_rules! on_engine {
     ($name:ident, $engine:ty) => {
         mod $name {
             #[tokio::test]
-            async fn a_cluster_holds_what_its_budgets_say_and_a_constant() {
-                super::a_cluster_holds_what_its_budgets_say_and_a_constant::<$engine>().await;
+            async fn cluster_under_load_stays_within_budgets() {
+                super::cluster_under_load_stays_within_budgets::<$engine>().await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             #[ignore = "takes long"]
-            async fn a_backup_takes_no_memory_for_the_state_and_holds_up_no_write() {
-                super::a_backup_takes_no_memory_for_the_state_and_holds_up_no_write::<$engine>().await;
+            async fn backup_streams_state_and_blocks_no_write() {
+                super::backup_streams_state_and_blocks_no_write::<$engine>().await;
             }
         }
     };

@@ -93,7 +93,7 @@ impl Drop for Cluster {
     }
 }
 
-async fn a_peer_that_reads_nothing_costs_no_more_than_the_budgets<E: Engine>() {
+async fn cluster_with_stalled_peer_stays_within_budgets<E: Engine>() {
     let _alone = ALONE.lock().await;
     let cluster = Cluster::start::<E>().await;
     cluster.wire.set(Fault::Delay(NEVER));
@@ -101,7 +101,7 @@ async fn a_peer_that_reads_nothing_costs_no_more_than_the_budgets<E: Engine>() {
     cluster.stop().await;
 }
 
-async fn a_peer_whose_disk_hangs_costs_no_more_than_the_budgets<E: Engine>() {
+async fn cluster_with_hung_peer_disk_stays_within_budgets<E: Engine>() {
     let _alone = ALONE.lock().await;
     let cluster = Cluster::start::<E>().await;
     cluster.disk_hangs.store(true, Relaxed);
@@ -119,6 +119,6 @@ async fn a_peer_whose_disk_hangs_costs_no_more_than_the_budgets<E: Engine>() {
 }
 
 tests::on_every_engine! { tests::each: async
-    a_peer_that_reads_nothing_costs_no_more_than_the_budgets,
-    a_peer_whose_disk_hangs_costs_no_more_than_the_budgets,
+    cluster_with_stalled_peer_stays_within_budgets,
+    cluster_with_hung_peer_disk_stays_within_budgets,
 }

@@ -89,9 +89,9 @@ impl Cluster {
 
 /// A leader whose clock is behind refuses no write, and a leader whose clock is ahead expires nothing early.
 #[tokio::test]
-async fn a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right() {
+async fn leader_with_wrong_clock_keeps_log_time_correct() {
     if !selected::can_take(
-        "a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right",
+        "leader_with_wrong_clock_keeps_log_time_correct",
         Needs::Leader,
     ) {
         return;
@@ -107,7 +107,7 @@ async fn a_leader_whose_wall_clock_is_wrong_serves_and_log_time_stays_right() {
 
 /// The clock is wrong from the start. This test also runs on an engine without a leader.
 #[tokio::test]
-async fn a_wrong_wall_clock_is_outvoted_from_the_first_entry_on() {
+async fn wrong_clock_is_outvoted_from_first_entry() {
     for ahead_ms in [HOUR, -TEN_YEARS] {
         let cluster = Cluster::start();
         cluster.set(0, ahead_ms);
@@ -116,9 +116,9 @@ async fn a_wrong_wall_clock_is_outvoted_from_the_first_entry_on() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_wall_clock_is_wrong_says_so_and_hands_over() {
+async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
     if !selected::can_take(
-        "a_leader_whose_wall_clock_is_wrong_says_so_and_hands_over",
+        "leader_with_wrong_clock_warns_and_transfers_leadership",
         Needs::LeadershipTransfer,
     ) {
         return;

@@ -134,7 +134,7 @@ fn said(journal: &Journal, node: &Node<Sum>, words: &str) -> usize {
 }
 
 #[tokio::test]
-async fn a_leader_that_lost_leadership_logs_that_and_why() {
+async fn leadership_loss_is_logged_with_cause() {
     println!("engine {}", selected::name());
     if !selected::capabilities().leadership_transfer {
         return;
@@ -171,7 +171,7 @@ async fn a_leader_that_lost_leadership_logs_that_and_why() {
 }
 
 #[tokio::test]
-async fn each_line_says_whose_it_is_from_the_start_on() {
+async fn every_line_names_its_cluster() {
     let (journal, _guard) = Journal::of_this_thread();
     for cluster in ["north", "south"] {
         lone_node(cluster, Sum(0)).start().unwrap().propose(1).await.unwrap();
@@ -234,8 +234,8 @@ fn journal_of_other_threads() -> Journal {
 
 /// The global capture is shared, but only [`Talkative`] logs the texts that this test counts.
 #[tokio::test]
-async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
-    let test = "what_is_said_on_other_threads_of_a_node_says_whose_it_is";
+async fn lines_from_other_threads_name_their_node() {
+    let test = "lines_from_other_threads_name_their_node";
     if !selected::can_take(test, Needs::MembershipChange) {
         return;
     }
@@ -273,7 +273,7 @@ async fn what_is_said_on_other_threads_of_a_node_says_whose_it_is() {
 
 #[cfg(feature = "file")]
 #[tokio::test]
-async fn problems_with_files_are_reported_with_the_name_of_the_node() {
+async fn storage_warnings_name_their_node() {
     use quorate::{FileLog, FileLogOptions};
     use storage_file::faulty::{Failure, FaultPlan, Operation};
 
@@ -305,7 +305,7 @@ async fn problems_with_files_are_reported_with_the_name_of_the_node() {
 /// A node of another cluster and 2 members dial each other repeatedly.
 #[cfg(feature = "tcp")]
 #[tokio::test]
-async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
+async fn transport_names_its_node_and_logs_refusal_once() {
     use futures::future::try_join_all;
     use quorate::Tcp;
     use quorate::local::MemoryLog;
@@ -351,7 +351,7 @@ async fn the_transport_names_its_node_and_a_refusal_is_reported_once() {
 
 #[cfg(feature = "client")]
 #[tokio::test]
-async fn a_client_says_why_its_cluster_has_no_leader() {
+async fn client_without_leader_logs_reason() {
     use quorate::config::Timing;
     use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions};
 
@@ -372,7 +372,7 @@ async fn a_client_says_why_its_cluster_has_no_leader() {
 }
 
 #[tokio::test]
-async fn a_new_log_reports_that_its_engine_was_not_named() {
+async fn new_log_without_named_engine_logs_default() {
     let (journal, _guard) = Journal::of_this_thread();
     let told = || journal.told().iter().filter(|line| line.text.contains("no engine was named")).count();
     let _named = lone_node("named", Sum(0)).start().unwrap();

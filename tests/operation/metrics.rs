@@ -35,7 +35,7 @@ fn total(snapshotter: &Snapshotter, name: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn what_is_counted_is_what_is_documented() {
+async fn reported_metrics_match_documentation() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     let _recorder = set_default_local_recorder(&recorder);
@@ -116,7 +116,7 @@ impl Recorder for Touches {
 
 /// Needs a current-thread runtime, because the recorder is thread-local.
 #[tokio::test(start_paused = true)]
-async fn every_count_is_touched_though_nothing_happens() {
+async fn idle_node_refreshes_every_counter() {
     const MINUTES: u64 = 5;
     let touches = Touches::default();
     let _recorder = set_default_local_recorder(&touches);
@@ -134,7 +134,7 @@ async fn every_count_is_touched_though_nothing_happens() {
 }
 
 #[tokio::test]
-async fn on_a_host_each_group_counts_for_itself() {
+async fn hosted_groups_have_separate_series() {
     let recorder = DebuggingRecorder::new();
     let _recorder = set_default_local_recorder(&recorder);
     let host =

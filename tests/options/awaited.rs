@@ -82,7 +82,7 @@ impl StateMachine for Awaited {
 }
 
 #[tokio::test(start_paused = true)]
-async fn virtual_time_waits_for_the_threads_that_take_and_write_a_snapshot() {
+async fn virtual_time_waits_for_snapshot_threads() {
     let (state, snapshot) = (Awaited::new(), Awaited::new().snapshot());
     let take: Box<dyn FnOnce() + Send> = Box::new(move || drop(state.snapshot()));
     for work in [take, Box::new(move || snapshot.write_to(&mut io::sink()).unwrap())] {

@@ -8,17 +8,17 @@ mod meter;
 mod served;
 mod values;
 
-use members::{either_end_of_each_range_does_no_harm, what_passes_the_check_does_no_harm};
+use members::{cluster_with_options_at_range_bounds_works, cluster_with_random_valid_options_works};
 
 tests::on_every_engine! { tests::each:
-    #[ignore = "takes long"] either_end_of_each_range_does_no_harm,
-    #[ignore = "takes long"] what_passes_the_check_does_no_harm,
+    #[ignore = "takes long"] cluster_with_options_at_range_bounds_works,
+    #[ignore = "takes long"] cluster_with_random_valid_options_works,
 }
 
 /// Outside their ranges, these options would abort every membership change or exhaust the memory.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 #[tokio::test]
-async fn what_an_engine_cannot_work_with_keeps_its_node_from_starting() {
+async fn option_out_of_range_prevents_start() {
     use std::time::Duration;
 
     use quorate::config::{MultiPaxosConfig, RaftConfig};

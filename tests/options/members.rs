@@ -208,7 +208,7 @@ fn problem<E: Engine>(what: &str, options: &Options, engine: &E::Options) -> Opt
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults of other options.
-pub(crate) fn either_end_of_each_range_does_no_harm<E: Engine>() {
+pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
     let names = names(&mut |choose| {
         let _ = (Options::default().choose(choose), choose_for::<E>(choose));
     });
@@ -227,7 +227,7 @@ pub(crate) fn either_end_of_each_range_does_no_harm<E: Engine>() {
 }
 
 /// Sets several options at once to random values. Draws again if validation rejects the values.
-pub(crate) fn what_passes_the_check_does_no_harm<E: Engine>() {
+pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
     let mut problems = Vec::new();
     for seed in seeds() {
         let mut random = Random::new(seed);

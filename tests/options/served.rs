@@ -170,7 +170,7 @@ const AT_ONCE_MAX: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its listener.
-fn clients_are_served_with_each_option_at_either_end_of_its_range<E: Engine>() {
+fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
     let clients = variants(|(port, client): (ClientListenerConfig, ClientConfig), choose| {
         (port.choose(choose), client.choose(choose))
     });
@@ -194,4 +194,4 @@ fn clients_are_served_with_each_option_at_either_end_of_its_range<E: Engine>() {
     assert_none(&problems);
 }
 
-tests::on_every_engine! { tests::each: clients_are_served_with_each_option_at_either_end_of_its_range }
+tests::on_every_engine! { tests::each: clients_with_options_at_range_bounds_are_served }

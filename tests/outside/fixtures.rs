@@ -26,7 +26,7 @@ fn fixture(package: &str) -> PathBuf {
 
 #[test]
 #[ignore = "builds quorate again"]
-fn a_service_of_someone_else_runs() {
+fn external_service_runs() {
     let output = cargo("service", &["run", "--quiet"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let expected = "\
@@ -41,7 +41,7 @@ ada 700, grace 300, total 1000
 /// Each program in `mistakes` omits something. Its `says:` comment lines list the expected compiler messages.
 #[test]
 #[ignore = "builds quorate again"]
-fn what_is_forgotten_is_reported_in_english() {
+fn mistakes_produce_clear_compiler_messages() {
     let mut programs = 0;
     for entry in fs::read_dir(fixture("mistakes").join("src/bin")).expect("a folder of mistakes") {
         let path = entry.expect("an entry of that folder").path();
@@ -66,7 +66,7 @@ fn what_is_forgotten_is_reported_in_english() {
 /// Shows that the programs in `mistakes` do not fail because of their shared library.
 #[test]
 #[ignore = "builds quorate again"]
-fn what_is_not_forgotten_compiles() {
+fn library_of_mistakes_compiles() {
     for features in [&[][..], &["--no-default-features"]] {
         let output = cargo("mistakes", &[&["build", "--quiet", "--lib"], features].concat());
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -76,7 +76,7 @@ fn what_is_not_forgotten_compiles() {
 /// The conformance suite needs 1 dev-dependency and 1 call, and names the promise that a custom storage breaks.
 #[test]
 #[ignore = "builds quorate again"]
-fn a_broken_storage_of_someone_else_is_reported_by_the_name_of_the_promise() {
+fn external_broken_storage_fails_with_promise_name() {
     let output = cargo("broken_storage", &["test", "--quiet", "--lib"]);
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "it passes:\n{said}");

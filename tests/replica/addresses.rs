@@ -33,7 +33,7 @@ fn hear<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, said: &[u8]) {
 
 /// The new node first waits for the member's version, because a member of the first release cannot decode the address request. Such a
 /// member drops the version message, like any message to an unknown store.
-pub(crate) fn a_new_node_asks_members_of_its_version_for_the_others<E: Engine>() {
+pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     let mut trio = Trio::<E>::new(2100);
     trio.start_fourth(false);
     carry_on(&mut trio, 1);
@@ -109,7 +109,7 @@ fn restart_all<E: Engine>(trio: &mut Trio<E>) {
     }
 }
 
-pub(crate) fn a_move_that_was_announced_is_not_undone<E: Engine>() {
+pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
     const FIRST: Places = ["one:7000", "two:7000", "three:7000"];
     const ANNOUNCED: Places = ["one:7000", "new:7000", "three:7000"];
     const CHANGED: Places = ["two:7000", "one:7000", "three:7000"];
@@ -146,7 +146,7 @@ pub(crate) fn a_move_that_was_announced_is_not_undone<E: Engine>() {
 }
 
 /// A member of the first release reports no version.
-pub(crate) fn nothing_is_written_of_addresses_while_a_member_tells_no_version<E: Engine>() {
+pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     let mut trio = Trio::<E>::new(2300);
     let (_, written) = logged(&mut trio);
     let at = ["one:7000", "two:7000", "three:7000"];
@@ -159,7 +159,7 @@ pub(crate) fn nothing_is_written_of_addresses_while_a_member_tells_no_version<E:
 }
 
 /// A proxy or NAT shows 2 members under 1 address. Connections to one of these members would reach the other.
-pub(crate) fn an_address_is_written_down_for_one_member_alone<E: Engine>() {
+pub(crate) fn shared_address_is_logged_for_one_member_only<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
     meet(&mut trio, ["one:7000", "one:7000", "three:7000"]);
     let mut known = logged(&mut trio).0;

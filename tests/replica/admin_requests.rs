@@ -28,7 +28,7 @@ fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
     pair
 }
 
-pub(crate) fn an_admin_request_that_is_lost_on_its_way_to_the_leader_is_carried_out_in_good_time<
+pub(crate) fn lost_admin_request_is_retried<
     E: Engine,
 >() {
     let mut pair = ask_and_lose::<E>(1, ERRAND);
@@ -38,7 +38,7 @@ pub(crate) fn an_admin_request_that_is_lost_on_its_way_to_the_leader_is_carried_
 }
 
 /// The change is applied but the response is lost. The leader resends the response, and does not repeat the change.
-pub(crate) fn a_lost_answer_is_sent_again<E: Engine>() {
+pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ERRAND_ENDED);
     let last = pair.leader.standing().last;
     assert!(pair.leader.engine().membership().contains(NodeId(4)), "the change itself is made");
@@ -48,7 +48,7 @@ pub(crate) fn a_lost_answer_is_sent_again<E: Engine>() {
 }
 
 /// A later request arrives although an earlier request was lost. The retry of the earlier request is not mistaken for a duplicate.
-pub(crate) fn an_admin_request_that_was_overtaken_is_still_carried_out<E: Engine>() {
+pub(crate) fn overtaken_admin_request_is_still_executed<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ERRAND);
     pair.follower.administer(pair.now, add(5), 2);
     pair.run(8);
@@ -60,7 +60,7 @@ pub(crate) fn an_admin_request_that_was_overtaken_is_still_carried_out<E: Engine
 }
 
 /// A refusal is lost. The leader resends the refusal, although the request would succeed by now.
-pub(crate) fn a_lost_refusal_is_sent_again<E: Engine>() {
+pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.follower.administer(pair.now, AdminRequest::Promote { node: NodeId(4) }, 1);
     let lost = pair.hold_back(|pair| pair.run(8), NodeId(2), ERRAND_ENDED);
@@ -75,7 +75,7 @@ pub(crate) fn a_lost_refusal_is_sent_again<E: Engine>() {
 }
 
 /// No leader is reachable, so the request ends after the request timeout and not after the membership timeout.
-pub(crate) fn a_member_that_is_cut_off_does_not_wait_for_the_end_of_a_change<E: Engine>() {
+pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ERRAND_ENDED);
     pair.apply_all();
     pair.parted = true;
@@ -87,7 +87,7 @@ pub(crate) fn a_member_that_is_cut_off_does_not_wait_for_the_end_of_a_change<E: 
 }
 
 /// One of 3 members is down, and the operator removes another by mistake. The removal would leave the cluster without a quorum.
-pub(crate) fn who_is_needed_for_a_majority_is_not_removed<E: Engine>() {
+pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
     for is_leader_gone in [false, true] {
         let mut trio = Trio::<E>::new(1000);
         trio.decide(1, 1);
@@ -164,7 +164,7 @@ pub(crate) fn response_to_an_earlier_probe_confirms_no_quorum<E: Engine>() {
     assert_eq!(trio.replica(leader).standing().last, trio.replica(leader).standing().commit);
 }
 
-pub(crate) fn removal_whose_probes_are_lost_at_first_is_carried_out<E: Engine>() {
+pub(crate) fn removal_with_lost_probes_succeeds_on_retry<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::led();
     trio.ask(leader, remove(leader % 3 + 1));
     assert!(trio.with_copies(CLOCK_READING, 0, |trio| trio.pass(STEP * 10)) > 0);

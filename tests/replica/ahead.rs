@@ -26,7 +26,7 @@ fn running_ahead() -> Options {
     Options { apply_ahead_bytes_max: 1 << 20, ..Options::default() }
 }
 
-pub(crate) fn nothing_is_applied_before_it_is_durable_here<E: Engine>() {
+pub(crate) fn apply_by_default_waits_for_local_disk<E: Engine>() {
     let (mut trio, at) = stalled::<E>(Options::default());
     assert!(!trio.is_answered(2) && !trio.applied(at).contains(&2), "{}", E::NAME);
     trio.stall(0);
@@ -34,7 +34,7 @@ pub(crate) fn nothing_is_applied_before_it_is_durable_here<E: Engine>() {
     assert!(trio.is_answered(2), "{}: not even afterwards", E::NAME);
 }
 
-pub(crate) fn a_state_machine_may_run_ahead_of_a_disk_that_does_nothing<E: Engine>() {
+pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
     let (mut trio, at) = stalled::<E>(running_ahead());
     assert!(trio.is_answered(2), "{}", E::NAME);
     // The restarted node loses its unwritten entries, and receives them again from its peers.
@@ -48,7 +48,7 @@ pub(crate) fn a_state_machine_may_run_ahead_of_a_disk_that_does_nothing<E: Engin
 }
 
 /// At each snapshot, [`Trio`] checks that the durable log contains the snapshot's last entry.
-pub(crate) fn no_snapshot_runs_ahead_of_the_disk<E: Engine>() {
+pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
     let compaction = CompactionPolicy { snapshot_every_entries: 1, ..CompactionPolicy::default() };
     let (mut trio, at) = stalled::<E>(Options { compaction, ..running_ahead() });
     assert!(trio.is_answered(2), "{}", E::NAME);

@@ -34,7 +34,7 @@ fn write<E: Engine>(trio: &mut Trio<E>, at: u64, count: usize) {
     }
 }
 
-pub(crate) fn a_follower_with_a_slow_link_catches_up_under_load<E: Engine>() {
+pub(crate) fn follower_on_slow_link_catches_up_under_load<E: Engine>() {
     let (mut trio, at, behind) = with_one_behind::<E>();
     write(&mut trio, at, 1000);
     let [there, here] = [at, behind].map(|id| trio.applied(id).len());
@@ -43,7 +43,7 @@ pub(crate) fn a_follower_with_a_slow_link_catches_up_under_load<E: Engine>() {
     assert_eq!(restored, 1, "{}", E::NAME);
 }
 
-pub(crate) fn what_is_kept_for_one_that_is_behind_goes_once_it_is_not_or_the_disk_is_full<E: Engine>() {
+pub(crate) fn retained_log_is_released_on_catch_up_or_full_disk<E: Engine>() {
     for is_full in [false, true] {
         let (mut trio, at, _) = with_one_behind::<E>();
         write(&mut trio, at, 100);

@@ -64,7 +64,7 @@ fn led<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
     (trio, leader, leader % 3 + 1, session)
 }
 
-pub(crate) fn what_is_forwarded_and_comes_twice_is_taken_once<E: Engine>() {
+pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
     let (mut trio, _, follower, _) = led::<E>();
     let repeated = trio.with_copies(FORWARD, 2, |trio| {
         trio.propose(follower, 7);
@@ -89,7 +89,7 @@ fn asked_again<E: Engine>(mut trio: Trio<E>, follower: u64, op: SessionOp, befor
     assert_eq!(effects(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
-pub(crate) fn what_is_forwarded_and_lost_has_one_effect_once_asked_again<E: Engine>() {
+pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
     let (mut trio, _, follower, session) = led::<E>();
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     let lost = trio.with_copies(FORWARD, 0, |trio| {
@@ -101,7 +101,7 @@ pub(crate) fn what_is_forwarded_and_lost_has_one_effect_once_asked_again<E: Engi
 }
 
 /// The other members commit the command, and the follower receives no messages.
-pub(crate) fn a_forwarded_command_whose_answer_is_lost_has_one_effect<E: Engine>() {
+pub(crate) fn forward_with_lost_response_is_applied_once<E: Engine>() {
     let (mut trio, _, follower, session) = led::<E>();
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     trio.deafen(follower);
@@ -111,7 +111,7 @@ pub(crate) fn a_forwarded_command_whose_answer_is_lost_has_one_effect<E: Engine>
 }
 
 /// A leader that has stepped down refuses a forwarded proposal. The refusal is duplicated or lost.
-pub(crate) fn a_refused_command_has_one_effect_at_most<E: Engine>() {
+pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
     for copies in [0, 2] {
         let (mut trio, leader, follower, _) = led::<E>();
         trio.deafen(leader);
@@ -132,7 +132,7 @@ pub(crate) fn a_refused_command_has_one_effect_at_most<E: Engine>() {
 }
 
 /// The transport reports that the connection to the leader is lost: a proposal that was never sent waits for the next leader.
-pub(crate) fn what_is_proposed_without_a_way_to_the_leader_waits_for_the_next<E: Engine>() {
+pub(crate) fn unsent_proposal_waits_for_next_leader<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.connect(&[follower, follower % 3 + 1]);
     trio.lose(follower, leader);
@@ -142,7 +142,7 @@ pub(crate) fn what_is_proposed_without_a_way_to_the_leader_waits_for_the_next<E:
 }
 
 /// A proposal that was never sent is reported as not executed if no leader is elected.
-pub(crate) fn what_never_left_for_the_leader_did_not_happen<E: Engine>() {
+pub(crate) fn unsent_proposal_without_leader_fails_without_effect<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.connect(&[]);
     trio.lose(follower, leader);
@@ -152,7 +152,7 @@ pub(crate) fn what_never_left_for_the_leader_did_not_happen<E: Engine>() {
 }
 
 /// Not every transport reports that a connection is back.
-pub(crate) fn a_leader_that_is_heard_again_is_forwarded_to<E: Engine>() {
+pub(crate) fn forwarding_resumes_on_message_from_leader<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.lose(follower, leader);
     trio.propose(follower, 7);
@@ -161,7 +161,7 @@ pub(crate) fn a_leader_that_is_heard_again_is_forwarded_to<E: Engine>() {
 }
 
 /// Clients keep writing on a member during its removal. Each write ends promptly with a known outcome.
-pub(crate) fn what_is_written_on_a_member_that_is_removed_ends_soon<E: Engine>() {
+pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
     for leads in [false, true] {
         let (mut trio, leader, follower, _) = led::<E>();
         let removed = if leads { leader } else { follower };
@@ -188,7 +188,7 @@ pub(crate) fn what_is_written_on_a_member_that_is_removed_ends_soon<E: Engine>()
 }
 
 /// The member has not learned of its removal, and still forwards to the leader.
-pub(crate) fn what_a_removed_member_forwards_is_refused<E: Engine>() {
+pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.deafen(follower);
     trio.ask(leader, AdminRequest::Remove { node: NodeId(follower) });

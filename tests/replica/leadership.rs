@@ -10,7 +10,7 @@ use crate::pair::Pair;
 use crate::trio::Trio;
 
 /// No time passes, so no election timeout expires.
-pub(crate) fn a_leader_hands_over_before_it_stops<E: Engine>() {
+pub(crate) fn stopping_leader_transfers_leadership<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let led = pair.leader.standing().generation;
     pair.leader.hand_over(pair.now);
@@ -22,7 +22,7 @@ pub(crate) fn a_leader_hands_over_before_it_stops<E: Engine>() {
 }
 
 /// No proposal waits for a heartbeat, on any member and in any phase of the transfer.
-pub(crate) fn a_planned_hand_over_costs_writes_a_few_round_trips<E: Engine>() {
+pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() {
     for rounds in 0..12 {
         let (mut trio, leader) = Trio::<E>::led();
         trio.replica_mut(leader).defer_commit_notice(true); // the leader sends no separate commit messages
@@ -47,7 +47,7 @@ fn why_it_ends<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static s
     trio.replica(leader).why_leadership_ended(trio.now, led)
 }
 
-pub(crate) fn a_leader_that_gives_up_says_whether_its_disk_or_its_quorum_is_to_blame<E: Engine>() {
+pub(crate) fn leader_stepping_down_reports_disk_or_quorum<E: Engine>() {
     let is_alone = |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
     assert_eq!(why_it_ends(is_alone), "it lost contact with a quorum");
     let hangs = |trio: &mut Trio<E>, leader: u64| {
@@ -57,7 +57,7 @@ pub(crate) fn a_leader_that_gives_up_says_whether_its_disk_or_its_quorum_is_to_b
     assert_eq!(why_it_ends(hangs), "its disk does not answer");
 }
 
-pub(crate) fn a_leader_that_was_suspended_says_that_others_have_gone_on<E: Engine>() {
+pub(crate) fn suspended_leader_reports_higher_term<E: Engine>() {
     let suspended = |trio: &mut Trio<E>, leader: u64| {
         trio.suspended = Some(leader);
         let leads = |trio: &Trio<E>, id: u64| trio.replica(id).standing().role == Role::Leader;

@@ -13,13 +13,13 @@ use quorate::{Error, NodeId};
 use crate::pair::{Pair, mark, member};
 
 /// The node stopped after it stored a snapshot from the leader, and before its log recorded the snapshot.
-pub(crate) fn a_snapshot_newer_than_the_log_is_taken_up_at_start<E: Engine>() {
+pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
     let replica = member::<E>(2, 3, Some(mark(100)));
     assert_eq!((replica.applied_index(), replica.standing().commit), (Index(100), Index(100)));
 }
 
 /// The state machine was restored from a newer snapshot than the engine knows, and reports that first.
-pub(crate) fn applied_further_than_the_engine_knows_is_no_harm<E: Engine>() {
+pub(crate) fn applied_index_ahead_of_engine_is_tolerated<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.leader.applied(Index(200));
     pair.pass(Duration::from_millis(200));
@@ -27,7 +27,7 @@ pub(crate) fn applied_further_than_the_engine_knows_is_no_harm<E: Engine>() {
 }
 
 /// The leader's response to a read is delayed. The follower restarts, and sends another read with the same ID.
-pub(crate) fn a_late_answer_to_an_earlier_incarnation_confirms_no_read<E: Engine>() {
+pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.follower.read(pair.now, 7);
     let before = pair.leader.standing().commit;
@@ -51,7 +51,7 @@ pub(crate) fn a_late_answer_to_an_earlier_incarnation_confirms_no_read<E: Engine
 }
 
 /// A command is encoded once: the log write refers to the buffer of the received frame.
-pub(crate) fn what_arrives_goes_to_the_log_without_a_copy<E: Engine>() {
+pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
     const OF_THE_ENGINE: u8 = 1;
     let mut pair = Pair::<E>::elected();
     pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 10]), 1);
@@ -80,7 +80,7 @@ pub(crate) fn what_arrives_goes_to_the_log_without_a_copy<E: Engine>() {
 }
 
 /// A leader that has stepped down in its own term refuses forwarded commands, while its follower still considers it the leader.
-pub(crate) fn a_refused_proposal_goes_again_after_a_pause<E: Engine>() {
+pub(crate) fn refused_proposal_is_retried_with_backoff<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.deaf = true;
     while pair.leader.standing().role == Role::Leader {
@@ -95,7 +95,7 @@ pub(crate) fn a_refused_proposal_goes_again_after_a_pause<E: Engine>() {
 }
 
 /// The read index is known, but the state machine never reaches it.
-pub(crate) fn a_read_ends_at_its_deadline_though_the_state_machine_hangs<E: Engine>() {
+pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     pair.leader.read(pair.now, 9);
@@ -108,7 +108,7 @@ pub(crate) fn a_read_ends_at_its_deadline_though_the_state_machine_hangs<E: Engi
 }
 
 /// The proposal reaches the replica after its deadline.
-pub(crate) fn what_is_overdue_is_not_proposed<E: Engine>() {
+pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let (asked, before) = (pair.now, pair.leader.standing().last);
     pair.pass(Duration::from_secs(6));
@@ -119,7 +119,7 @@ pub(crate) fn what_is_overdue_is_not_proposed<E: Engine>() {
 }
 
 /// Durable entries are evicted from memory even if they are not applied yet. They are loaded from disk later.
-pub(crate) fn a_hanging_state_machine_costs_no_memory_beyond_the_budgets<E: Engine>() {
+pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     for ticket in 0..100 {
         pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 20]), ticket);
@@ -139,7 +139,7 @@ pub(crate) fn a_hanging_state_machine_costs_no_memory_beyond_the_budgets<E: Engi
 
 /// A full disk is reported before a write fails, so commands that are not in the log yet are refused without effect, on any node.
 /// The test drops the leadership transfer request.
-pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_until_there_is_room<
+pub(crate) fn leader_with_full_disk_refuses_all_proposals<
     E: Engine,
 >() {
     const OF_THE_ENGINE: u8 = 1;
@@ -165,7 +165,7 @@ pub(crate) fn a_leader_whose_disk_is_full_refuses_its_own_and_others_proposals_u
 }
 
 /// A member with free space becomes leader, and appends its own pending proposal.
-pub(crate) fn a_leader_whose_disk_is_full_hands_leadership_on<E: Engine>() {
+pub(crate) fn leader_with_full_disk_transfers_leadership<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     let before = pair.follower.standing().last;
@@ -181,7 +181,7 @@ pub(crate) fn a_leader_whose_disk_is_full_hands_leadership_on<E: Engine>() {
 }
 
 /// While the leader defers the commit notice, the commit index goes with the next entry. Afterwards it goes in its own message.
-pub(crate) fn how_far_the_log_is_committed_goes_with_the_next_entry_or_alone<E: Engine>() {
+pub(crate) fn deferred_commit_index_is_piggybacked_or_flushed<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let commits = |pair: &Pair<E>| (pair.leader.standing().commit, pair.follower.standing().commit);
     pair.run(8);

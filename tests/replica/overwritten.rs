@@ -27,7 +27,7 @@ fn with_a_write_under_way() -> (Trio<Raft>, u64, [u64; 2]) {
 /// An acknowledgement waits for its write while a new term begins. The entry may be replaced before it is durable, so the
 /// acknowledgement is never sent.
 #[test]
-fn what_waited_for_its_write_is_not_said_in_another_term() {
+fn pending_acknowledgement_is_dropped_in_new_term() {
     let (mut trio, leader, followers) = with_a_write_under_way();
     trio.connect(&followers);
     let round = |trio: &Trio<Raft>| trio.replica(followers[0]).standing().generation.round;
@@ -39,7 +39,7 @@ fn what_waited_for_its_write_is_not_said_in_another_term() {
 
 /// Within the same term, the acknowledgement is sent once the write is durable.
 #[test]
-fn what_waited_for_its_write_is_said_once_that_is_durable() {
+fn pending_acknowledgement_is_sent_once_durable() {
     let (mut trio, leader, _) = with_a_write_under_way();
     let told = trio.end_stall();
     assert!(told.contains(&leader), "the leader gets the acknowledgement: {told:?}");
@@ -47,7 +47,7 @@ fn what_waited_for_its_write_is_said_once_that_is_durable() {
 
 /// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are freed from the cache.
 #[test]
-fn entries_that_a_successor_removes_leave_memory() {
+fn truncated_entries_leave_cache() {
     let (mut trio, leader, followers) = led();
     trio.connect(&followers);
     // Each command gets its own entry, and the next leader has fewer entries at these indexes.

@@ -12,7 +12,7 @@ use crate::pair::Pair;
 use crate::trio::Trio;
 
 /// The follower accepts no entries, because its votes would have to wait behind their writes.
-pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following<E: Engine>() {
+pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     let before = pair.follower.standing().last;
@@ -29,7 +29,7 @@ pub(crate) fn a_follower_without_disk_space_refuses_commands_and_keeps_following
 
 /// Multi-Paxos can elect a member that lacks entries. A member with a full disk cannot store them, so it never reaches the point where it
 /// would transfer leadership.
-pub(crate) fn a_member_without_disk_space_does_not_keep_the_others_from_leading<E: Engine>() {
+pub(crate) fn member_with_full_disk_does_not_block_elections<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::led();
     let full = leader % 3 + 1;
     trio.replica_mut(full).set_room(DiskSpace::Spent);

@@ -23,7 +23,7 @@ fn given<E: Engine>(pair: &Pair<E>) -> Index {
     pair.applying.iter().filter_map(index).max().unwrap_or_default()
 }
 
-pub(crate) fn a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it<E: Engine>() {
+pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(0);
     let first = given(&pair);
@@ -50,7 +50,7 @@ pub(crate) fn a_snapshot_request_is_answered_once_all_earlier_entries_are_in_it<
     assert_eq!((told(&pair), &pair.snapshots[3..]), (2, &[(4, Ok(second))][..]));
 }
 
-pub(crate) fn a_snapshot_that_cannot_be_taken_is_reported_with_the_cause<E: Engine>() {
+pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(0);
     pair.leader.take_snapshot(1);
@@ -68,7 +68,7 @@ pub(crate) fn a_snapshot_that_cannot_be_taken_is_reported_with_the_cause<E: Engi
     assert_eq!(pair.snapshots[1..], [(2, Err(Error::Stopped { cause: "the test stopped it".into() }))]);
 }
 
-pub(crate) fn without_anything_applied_there_is_nothing_to_take_and_too_many_are_refused<E: Engine>() {
+pub(crate) fn snapshot_request_on_empty_state_or_full_queue_is_refused<E: Engine>() {
     let mut alone = member::<E>(1, 3, None);
     alone.take_snapshot(1);
     let refused = |actions: &[Action], ticket: u64, why: &str| {

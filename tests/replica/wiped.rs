@@ -36,7 +36,7 @@ fn nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
     }
 }
 
-pub(crate) fn a_wiped_disk_cannot_vote_and_reports_it<E: Engine>() {
+pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start_anew(1);
     trio.connect(&[1, 3]);
@@ -53,7 +53,7 @@ pub(crate) fn a_wiped_disk_cannot_vote_and_reports_it<E: Engine>() {
 }
 
 /// The new disk belongs to another bootstrap, of a cluster of the same name and members.
-pub(crate) fn a_disk_of_another_bootstrap_is_refused<E: Engine>() {
+pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
     let mut other = Trio::<E>::new(1000);
     other.decide(1, 200);
     let foreign = other.disk(1).clone();
@@ -68,7 +68,7 @@ pub(crate) fn a_disk_of_another_bootstrap_is_refused<E: Engine>() {
 
 /// Node 3 has responded to the others, so that they could bootstrap, and stopped before its first write. To node 3 and the wiped node 1,
 /// this looks like a new cluster whose node 2 has not started yet.
-pub(crate) fn an_initial_member_does_not_bootstrap_with_a_wiped_one<E: Engine>() {
+pub(crate) fn initial_member_does_not_bootstrap_with_wiped_peer<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.stall(3);
     trio.decide(1, 1);
@@ -80,7 +80,7 @@ pub(crate) fn an_initial_member_does_not_bootstrap_with_a_wiped_one<E: Engine>()
     nothing_is_lost(&mut trio);
 }
 
-pub(crate) fn nothing_is_decided_until_all_initial_members_have_met<E: Engine>() {
+pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
     trio.propose(1, 1);
@@ -93,7 +93,7 @@ pub(crate) fn nothing_is_decided_until_all_initial_members_have_met<E: Engine>()
 }
 
 /// The initial members were started with different member lists. A node that waits for a member unknown to the others must report that.
-pub(crate) fn an_initial_member_with_another_list_reports_it<E: Engine>() {
+pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2, 3, 4]);
     trio.pass(LONG);
@@ -113,7 +113,7 @@ pub(crate) fn an_initial_member_with_another_list_reports_it<E: Engine>() {
 
 /// The cluster has bootstrapped and grown, while an initial member still waits for the response of another. A response from a member that
 /// was added later must not count.
-pub(crate) fn a_message_of_a_new_node_does_not_stop_the_bootstrap<E: Engine>() {
+pub(crate) fn message_from_new_node_does_not_affect_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
     trio.pass(LONG);
@@ -127,7 +127,7 @@ pub(crate) fn a_message_of_a_new_node_does_not_stop_the_bootstrap<E: Engine>() {
 
 /// The learner node 3 is away while node 1 gets a new disk, is added again and becomes leader. Node 3 still has the old disk on record, and
 /// must follow node 1 to reach the entry that records the new disk.
-pub(crate) fn who_was_away_follows_a_leader_whose_disk_is_new<E: Engine>() {
+pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
     let membership = Membership::new([1, 2].map(NodeId), [], [NodeId(3)]).unwrap();
@@ -148,7 +148,7 @@ pub(crate) fn who_was_away_follows_a_leader_whose_disk_is_new<E: Engine>() {
 
 /// Of the quorum that stored command 1, one disk is damaged and the other is unreachable. The damaged node is readmitted only after the
 /// other node is back, so nothing is lost.
-pub(crate) fn a_disk_in_quarantine_is_admitted_again_and_votes_last<E: Engine>() {
+pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start_in_quarantine(1);
     trio.connect(&[1, 3]);
@@ -163,7 +163,7 @@ pub(crate) fn a_disk_in_quarantine_is_admitted_again_and_votes_last<E: Engine>()
 }
 
 /// A leader without a quorum has a full queue of admin requests. The quarantined node retries, and is readmitted once the queue has space.
-pub(crate) fn a_disk_in_quarantine_waits_for_room_among_the_requests_of_the_leader<E: Engine>() {
+pub(crate) fn quarantined_node_retries_while_admin_queue_is_full<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
     let leader = trio.leader_of(1);
@@ -189,7 +189,7 @@ pub(crate) fn a_disk_in_quarantine_waits_for_room_among_the_requests_of_the_lead
 }
 
 /// Only node 4 and a partitioned leader have recorded the new disk of node 4. The next leader lacks that entry, so node 4 must ask again.
-pub(crate) fn a_disk_admitted_by_a_deposed_leader_asks_the_next_one<E: Engine>() {
+pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_fourth(false);
     trio.decide(1, 1);
@@ -212,7 +212,7 @@ pub(crate) fn a_disk_admitted_by_a_deposed_leader_asks_the_next_one<E: Engine>()
 }
 
 /// All disks were damaged at once. Their data may still be recoverable, and a new cluster of the same name would hide the loss.
-pub(crate) fn no_cluster_is_bootstrapped_on_disks_that_took_the_place_of_others<E: Engine>() {
+pub(crate) fn replacement_disks_do_not_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
     (1..=3).for_each(|id| trio.start_in_quarantine(id));
@@ -223,7 +223,7 @@ pub(crate) fn no_cluster_is_bootstrapped_on_disks_that_took_the_place_of_others<
 
 #[cfg(feature = "raft")]
 #[test]
-fn a_node_that_waits_to_be_added_refuses_no_initial_member() {
+fn joining_node_refuses_no_initial_member() {
     let mut trio = Trio::<quorate::Raft>::new(0);
     trio.connect(&[1, 2, 4]);
     trio.meet_one_that_waits(1);
@@ -234,7 +234,7 @@ fn a_node_that_waits_to_be_added_refuses_no_initial_member() {
 }
 
 /// Node 3 starts last, and the transport reports no connections. The other nodes have queried node 3 in vain, and retry at different times.
-pub(crate) fn two_decide_if_the_third_stops_as_soon_as_one_can_vote<E: Engine>() {
+pub(crate) fn two_nodes_commit_if_third_stops_right_after_bootstrap<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
     trio.pass(2 * STEP);

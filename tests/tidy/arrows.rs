@@ -131,7 +131,7 @@ fn facade_complaints(source: &Source, facade: &[TokenTree]) -> Vec<String> {
 }
 
 #[test]
-fn all_that_can_be_set_is_exported_by_the_facade() {
+fn facade_exports_every_config() {
     let files = files("rs");
     let facade = files.iter().find(|source| source.path == "src/config.rs").expect("it is there").tokens();
     // Extensions export their own options.
@@ -145,7 +145,7 @@ fn all_that_can_be_set_is_exported_by_the_facade() {
 }
 
 #[test]
-fn no_arrow_runs_back_or_sideways() {
+fn crate_dependencies_are_allowed() {
     assert_none(packages().iter().flat_map(|package| {
         let dependencies = package.dependencies.iter();
         dependencies.filter_map(|on| {
@@ -162,12 +162,12 @@ fn every_crate_of_the_table_exists() {
 }
 
 #[test]
-fn what_the_testkit_builds_on_uses_it_from_its_tests_folder_only() {
+fn dependencies_of_testkit_use_it_only_in_integration_tests() {
     assert_none(files("rs").iter().filter_map(testkit_complaint));
 }
 
 #[test]
-fn a_wrong_arrow_is_complained_about() {
+fn forbidden_dependency_is_reported() {
     use DependencyKind::{Development, Normal};
     for (package, dependency, kind, has_version, expected) in [
         ("quorate-raft", "quorate-paxos", Development, false, "must not use quorate-paxos"),

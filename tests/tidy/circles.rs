@@ -89,12 +89,12 @@ fn circles(sources: &[Source]) -> Vec<String> {
 }
 
 #[test]
-fn no_folder_has_a_circle_of_imports_with_another() {
+fn directories_have_no_import_cycles() {
     assert_none(circles(&files("rs")));
 }
 
 #[test]
-fn a_circle_is_complained_about() {
+fn import_cycle_is_reported() {
     let with = |between: &str| {
         circles(&[
             Source::new("x/src/a/one.rs", "use crate::{b::{Two, Three}, c::Four};"),

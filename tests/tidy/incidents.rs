@@ -46,7 +46,7 @@ fn assert_sound(table: &str) {
 }
 
 #[test]
-fn every_incident_of_raft_has_its_row_and_what_it_names_exists() {
+fn raft_incidents_are_complete_and_name_existing_tests() {
     let table = page("raft/incidents.md");
     let scenarios = [1, 3, 6, 7, 12, 13, 14].map(|number| format!("S{number}"));
     let expected = (1..=52).map(|number| format!("B{number}")).chain(scenarios);
@@ -58,7 +58,7 @@ fn every_incident_of_raft_has_its_row_and_what_it_names_exists() {
 const SEEDED: [usize; 17] = [1, 2, 3, 4, 6, 8, 9, 10, 11, 13, 14, 15, 16, 18, 19, 20, 21];
 
 #[test]
-fn every_pitfall_of_paxos_has_its_row_and_what_it_names_exists() {
+fn paxos_pitfalls_are_complete_and_name_existing_tests() {
     let table = page("paxos/src/pitfalls.rs");
     assert!(
         (1..=40).map(|number: usize| number.to_string()).eq(rows(&table).map(|row| row.number.to_owned()))
@@ -68,7 +68,7 @@ fn every_pitfall_of_paxos_has_its_row_and_what_it_names_exists() {
 }
 
 #[test]
-fn a_row_that_names_nothing_is_complained_about() {
+fn row_with_unknown_name_is_reported() {
     let sources = [Source::new("raft/tests/protocol/a.rs", "fn holds() {}\n")];
     let count = |line: &str| {
         let found: Vec<Row<'_>> = rows(line).collect();

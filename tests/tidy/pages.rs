@@ -127,21 +127,21 @@ fn no_link_is_broken() {
 }
 
 #[test]
-fn every_page_that_source_speaks_of_is_there() {
+fn pages_mentioned_in_sources_exist() {
     let sources = files("rs");
     let product = sources.iter().filter(|source| !source.is_test());
     assert_none(product.flat_map(|source| missing_pages(source, exists)));
 }
 
 #[test]
-fn the_readme_shows_the_counter_as_it_is() {
+fn readme_matches_counter_example() {
     let counter = page("examples/counter.rs");
     assert!(counter.lines().count() <= COUNTER_LINES_MAX, "the smallest program has grown");
     assert!(page("README.md").contains(&format!("```rust\n{counter}```")), "README.md shows another counter");
 }
 
 #[test]
-fn a_service_for_operators_takes_few_lines() {
+fn service_example_is_short() {
     let service = page("extensions/cli/examples/service.rs");
     let code = service.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//"));
     assert!(code.count() <= SERVICE_LINES_MAX, "make the interface shorter, not the lines");
@@ -152,7 +152,7 @@ fn exists(path: &str) -> bool {
 }
 
 #[test]
-fn a_crate_without_a_front_page_is_complained_about() {
+fn crate_without_front_page_is_reported() {
     let (line, code) = ("//! In short.\n", "mod a;\n");
     let short = format!("{line}{code}");
     assert!(front_page_complaint(&Source::new("node/src/lib.rs", &short)).is_some());
@@ -166,14 +166,14 @@ fn a_crate_without_a_front_page_is_complained_about() {
 }
 
 #[test]
-fn an_unexplained_feature_is_reported() {
+fn undocumented_feature_is_reported() {
     let features = ["default", "raft", "tls"].map(String::from);
     let found = feature_complaints(&features, "//! * `raft`: the engine\nfn tls() {} // `tls`\n");
     assert_eq!(found, ["src/lib.rs: the feature `tls` is not on the front page"]);
 }
 
 #[test]
-fn an_unjustified_unused_or_unlisted_dependency_is_complained_about() {
+fn unjustified_unused_or_unlisted_dependency_is_reported() {
     let manifest = "[workspace.dependencies]\nraft = { path = \"raft\" }\n# why\nbytes = \"1\"\ntokio = \"1\"\n[lints]\nx = 1\n";
     let found = unjustified(manifest, "| `bytes` | shared buffers |");
     assert_eq!(found, ["CONTRIBUTING.md: `tokio` is used but not justified"]);
@@ -186,7 +186,7 @@ fn an_unjustified_unused_or_unlisted_dependency_is_complained_about() {
 }
 
 #[test]
-fn an_unlinked_page_and_a_broken_link_are_complained_about() {
+fn unlinked_page_and_broken_link_are_reported() {
     let pages = ["docs/a.md", "docs/b.md"].map(String::from);
     let maps = ["[a](docs/a.md)".to_owned(), String::new()];
     assert_eq!(unlinked_pages(&pages, &maps), ["neither README.md nor ARCHITECTURE.md links docs/b.md"]);

@@ -71,14 +71,14 @@ fn every_pattern_is_on_the_page_once() {
 }
 
 #[test]
-fn everything_that_the_page_of_patterns_names_exists() {
+fn names_on_patterns_page_exist() {
     let (page, sources) = (page("docs/dev/patterns.md"), files("rs"));
     let exists = |path: &str| root().join(path).exists();
     assert_none(rows(&page).iter().flat_map(|row| row_complaints(row, &sources, exists)));
 }
 
 #[test]
-fn a_name_that_nothing_bears_is_complained_about() {
+fn unknown_name_in_pattern_row_is_reported() {
     let sources = [Source::new("a/b.rs", "pub struct Log;\nfn holds() {}\n")];
     let complaints = |line: &'static str| {
         let row = parse(line).expect("a row");

@@ -92,7 +92,7 @@ fn every_message_about_a_log_is_on_the_page() {
 }
 
 #[test]
-fn a_sentence_that_is_not_on_the_page_is_complained_about() {
+fn undocumented_message_is_reported() {
     let text = r#"
         fn a() { fail(format!("{path}: the moon is {phase}, so wait"), b"no words", "single") }
         fn b() { assert!(c, "nobody hears that"); }

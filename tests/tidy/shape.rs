@@ -55,7 +55,7 @@ fn seeded_bugs_are_on_lines_of_their_own() {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn every_file_has_module_comment() {
     assert_none(files("rs").iter().filter_map(caption_complaint));
 }
 
@@ -65,25 +65,25 @@ fn no_file_is_too_long() {
 }
 
 #[test]
-fn every_module_is_named_after_something() {
+fn every_module_has_meaningful_name() {
     assert_none(files("rs").iter().filter_map(name_complaint));
 }
 
 #[test]
-fn a_file_without_a_caption_is_complained_about() {
+fn file_without_module_comment_is_reported() {
     assert!(caption_complaint(&Source::new("a.rs", "use a::b;\n")).is_some());
     assert!(caption_complaint(&Source::new("a.rs", "//! What it is.\n")).is_none());
 }
 
 #[test]
-fn a_long_file_is_complained_about() {
+fn long_file_is_reported() {
     let text = "line\n".repeat(LINES_MAX + 1);
     assert!(length_complaint(&Source::new("src/a.rs", &text)).is_some());
     assert!(length_complaint(&Source::new("src/a.rs", &text[5..])).is_none());
 }
 
 #[test]
-fn an_empty_name_is_complained_about() {
+fn meaningless_name_is_reported() {
     for path in ["src/util.rs", "node/src/common/mod.rs", "tests/helpers.rs"] {
         assert!(name_complaint(&Source::new(path, "")).is_some(), "{path}");
     }

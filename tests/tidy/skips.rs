@@ -22,7 +22,7 @@ fn every_test_that_is_skipped_exists() {
 }
 
 #[test]
-fn a_skipped_test_that_is_gone_is_complained_about() {
+fn skip_of_missing_test_is_reported() {
     let sources = [Source::new("tests/a/b.rs", "fn holds() {}\nasync fn moves_on<E: Engine>() {}\n")];
     let complains = |line: &str| complaint(line, &sources).is_some();
     assert!(!complains("a, paxos: b::holds: why") && !complains("a, paxos: b::moves_on, its end: why"));

@@ -79,7 +79,7 @@ async fn until_bootstrapped<S: StateMachine>(node: &Node<S>) {
 }
 
 /// The initial state also reaches a member that joins while the first regular snapshot is being written.
-pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: Engine>() {
+pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
     }
@@ -97,7 +97,7 @@ pub(crate) async fn a_state_given_to_all_initial_members_reaches_new_nodes<E: En
 }
 
 /// The members stop during their first regular snapshot. So their logs still begin at entry 1, and record many later commits.
-pub(crate) async fn a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot<E: Engine>() {
+pub(crate) async fn initial_state_after_interrupted_snapshot_reaches_new_node<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
     }
@@ -121,7 +121,7 @@ pub(crate) async fn a_given_state_reaches_new_nodes_after_a_stop_during_the_firs
 }
 
 /// A lagging initial member has the initial state, so it needs only the log. A snapshot would leave the outcome of its commands unknown.
-pub(crate) async fn an_initial_member_that_lags_at_the_first_entry_gets_its_answers<E: Engine>() {
+pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engine>() {
     // With a leader, the first entry is the no-op of the election and not a command.
     if E::CAPABILITIES.leader {
         return;
@@ -164,7 +164,7 @@ pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: En
 }
 
 /// The log does not contain the initial state, so a member that joins must receive a snapshot.
-pub(crate) async fn a_state_given_at_the_bootstrap_reaches_new_nodes<E: Engine>() {
+pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>() {
     if !E::CAPABILITIES.membership_change {
         return;
     }

@@ -59,7 +59,7 @@ fn job<D>(due: D) -> (String, Option<D>) {
 }
 
 /// The schema check covers every variant, because the other members would stop at a changed variant.
-pub(crate) async fn an_enum_inside_a_command_may_grow_but_not_change<E: Engine>() {
+pub(crate) async fn nested_enum_may_grow_but_not_change<E: Engine>() {
     let members = Members::new();
     let [one, two, three] = [1, 2, 3].map(|id| members.start::<_, E>(id, none::<Due>()).unwrap());
     assert_eq!(three.propose(job(Due::Now)).await, Ok(1));

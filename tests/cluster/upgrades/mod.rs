@@ -38,16 +38,16 @@ use tests::stop;
 use tokio::time::{sleep, timeout};
 
 use self::given_state::{
-    a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot,
-    a_state_given_at_the_bootstrap_reaches_new_nodes, a_state_given_to_all_initial_members_reaches_new_nodes,
-    an_initial_member_that_lags_at_the_first_entry_gets_its_answers,
+    initial_state_after_interrupted_snapshot_reaches_new_node,
+    initial_state_of_single_member_reaches_new_node, initial_state_of_three_members_reaches_new_node,
+    initial_member_lagging_at_first_entry_gets_responses,
     initial_members_keep_the_state_they_bootstrapped_with,
     initial_members_with_different_states_do_not_bootstrap,
 };
-use self::inner::an_enum_inside_a_command_may_grow_but_not_change;
+use self::inner::nested_enum_may_grow_but_not_change;
 use self::unstated::{
-    a_command_that_others_cannot_read_stops_no_node,
-    another_command_waits_until_all_know_it_and_the_old_ones_go_on,
+    command_undecodable_by_peers_is_refused,
+    appended_variant_is_refused_until_all_members_know_it,
 };
 
 /// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
@@ -63,18 +63,18 @@ macro_rules! on_engine {
 }
 
 tests::on_every_engine! { on_engine:
-    a_command_with_another_field_waits_until_the_last_member_is_upgraded,
-    a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that,
-    a_cluster_that_begins_with_a_later_version_serves_its_first_request,
-    what_needs_a_later_version_ends_where_no_cluster_is,
-    a_state_given_to_all_initial_members_reaches_new_nodes,
-    a_state_given_at_the_bootstrap_reaches_new_nodes,
-    a_given_state_reaches_new_nodes_after_a_stop_during_the_first_snapshot,
-    an_initial_member_that_lags_at_the_first_entry_gets_its_answers,
+    new_command_is_refused_until_last_member_is_upgraded,
+    downgrade_after_all_members_upgraded_is_refused,
+    cluster_bootstrapped_on_version_1_serves_first_request,
+    versioned_command_without_cluster_times_out,
+    initial_state_of_three_members_reaches_new_node,
+    initial_state_of_single_member_reaches_new_node,
+    initial_state_after_interrupted_snapshot_reaches_new_node,
+    initial_member_lagging_at_first_entry_gets_responses,
     initial_members_keep_the_state_they_bootstrapped_with,
-    a_command_that_others_cannot_read_stops_no_node,
-    another_command_waits_until_all_know_it_and_the_old_ones_go_on,
-    an_enum_inside_a_command_may_grow_but_not_change,
+    command_undecodable_by_peers_is_refused,
+    appended_variant_is_refused_until_all_members_know_it,
+    nested_enum_may_grow_but_not_change,
     initial_members_with_different_states_do_not_bootstrap,
 }
 
@@ -232,7 +232,7 @@ async fn why_it_stopped<S: StateMachine>(node: &Node<S>) -> String {
 }
 
 /// A complete rolling upgrade, with requests at each member between the steps.
-async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E: Engine>() {
+async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
     assert_eq!(one.propose(add("a")).await, Ok(1));
@@ -264,7 +264,7 @@ async fn a_command_with_another_field_waits_until_the_last_member_is_upgraded<E:
 }
 
 /// A member can be downgraded while any member runs version 0. After all members are upgraded, a downgrade is refused.
-async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: Engine>() {
+async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.second::<E>(2), members.second::<E>(3));
     assert_eq!(two.propose(add_as_before("a")).await, Ok(1));
@@ -297,7 +297,7 @@ async fn a_member_goes_back_until_all_are_upgraded_and_is_refused_after_that<E: 
 }
 
 /// The first request waits until the members have agreed on the version.
-async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: Engine>() {
+async fn cluster_bootstrapped_on_version_1_serves_first_request<E: Engine>() {
     let members = Members::new();
     let nodes = [1, 2].map(|id| members.second::<E>(id));
     let first = nodes[0].propose(add_urgent("a"));
@@ -309,7 +309,7 @@ async fn a_cluster_that_begins_with_a_later_version_serves_its_first_request<E: 
 }
 
 /// Without other members no version can be agreed, so the request must time out.
-async fn what_needs_a_later_version_ends_where_no_cluster_is<E: Engine>() {
+async fn versioned_command_without_cluster_times_out<E: Engine>() {
     let members = Members::new();
     let alone = members.second::<E>(1);
     let answer = alone.propose(add_urgent("a")).await;

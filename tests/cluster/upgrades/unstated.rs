@@ -50,7 +50,7 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
 }
 
 /// Without the refusal, 2 members would stop permanently at the third member's command.
-pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>() {
+pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
     assert_eq!(three.propose(add("a")).await, Ok(1));
@@ -76,7 +76,7 @@ pub(crate) async fn a_command_that_others_cannot_read_stops_no_node<E: Engine>()
 }
 
 /// The first release documented this procedure: append new commands to the enum, and propose them once all members are upgraded.
-pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_on<E: Engine>() {
+pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Engine>() {
     let members = Members::new();
     let (one, two, three) = (members.first::<E>(1), members.first::<E>(2), members.first::<E>(3));
     let upgraded = |id| members.start::<_, E>(id, more::Jobs::default()).unwrap();
@@ -109,7 +109,7 @@ pub(crate) async fn another_command_waits_until_all_know_it_and_the_old_ones_go_
 
 /// Types with the same encoding have the same schema, so a command may replace one by the other.
 #[test]
-fn a_map_is_a_map_however_it_is_kept() {
+fn hash_map_and_btree_map_have_same_schema() {
     let (hashed, sorted) =
         (PayloadSchema::of::<HashMap<String, u32>>(), PayloadSchema::of::<BTreeMap<String, u32>>());
     assert_eq!(hashed, sorted);

@@ -61,14 +61,14 @@ fn logs() {
 }
 
 #[test]
-fn logs_when_the_power_fails() {
+fn flawed_logs_under_power_failure_are_rejected() {
     assert_breaks("LogStorage promise 2 (Durable)", crashes_of(Flaw::SpeaksTooSoon));
     assert_breaks("LogStorage promise 3 (Poisoned)", crashes_of(Flaw::GoesOn));
     assert_breaks("LogStorage promise 1 (Atomic)", crashes_of(Flaw::TearsBatches));
 }
 
 #[test]
-fn a_disk_whose_power_never_fails_proves_nothing() {
+fn crash_suite_without_power_failure_fails() {
     let found = conformance::crashes(|| {
         let disk = SharedDisk::default();
         move |_| Ok(KeptLog::on(&disk, Flaw::None, ShelfFlaw::None))
@@ -92,7 +92,7 @@ fn snapshots() {
 
 #[test]
 #[should_panic(expected = "LogStorage promise 5 (Attached): a new log is not empty")]
-fn a_storage_that_is_not_fresh_is_reported() {
+fn nonempty_new_storage_is_rejected() {
     let disk = SharedDisk::default();
     conformance::log_storage(|| || KeptLog::on(&disk, Flaw::None, ShelfFlaw::None));
 }

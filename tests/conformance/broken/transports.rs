@@ -103,7 +103,7 @@ impl Transport for Meddled {
 
 #[tokio::test]
 #[ignore = "takes long"]
-async fn each_is_reported_by_its_promise() {
+async fn flawed_transports_are_rejected_with_promise() {
     let flaws = [
         (Flaw::Alters, "Transport promise 1 (Integrity)"),
         (Flaw::JoinsParts, "Transport promise 1 (Integrity)"),

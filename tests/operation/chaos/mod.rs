@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 /// Injects each fault into the connections of one node after another, under write load.
 #[test]
-fn what_was_answered_survives_every_fault() {
+fn acknowledged_writes_survive_every_fault() {
     on_a_cluster(async |cluster, _, _| {
         let faults = [
             Fault::Delay(Duration::from_millis(30)),
@@ -48,7 +48,7 @@ fn one_way_silence_stops_no_other_node() {
 /// A follower receives from its leader but cannot send to it. The follower holds its proposals until the leader is reachable, so none has
 /// an unknown outcome.
 #[test]
-fn what_a_follower_cannot_forward_waits_for_the_way() {
+fn proposal_with_unreachable_leader_waits_for_connection() {
     on_a_cluster(async |cluster, leader, follower| {
         cluster.wire(follower, leader).set(Fault::Reset);
         let is_cut_off =
@@ -67,7 +67,7 @@ fn what_a_follower_cannot_forward_waits_for_the_way() {
 /// A connection that repeatedly breaks within frames reorders the frames of successive connections. No frame is duplicated or corrupted,
 /// and no acknowledged write is lost.
 #[test]
-fn a_flapping_wire_changes_nothing_that_was_answered() {
+fn flapping_connection_loses_no_acknowledged_write() {
     on_a_cluster(async |cluster, leader, follower| {
         for round in 1..20_usize {
             let bytes = 97 * round;
@@ -88,7 +88,7 @@ fn a_flapping_wire_changes_nothing_that_was_answered() {
 /// Frames of an old connection arrive after later frames of the next connection. The receiver accepts 1 connection per peer at a time, so
 /// no frame is duplicated.
 #[test]
-fn what_comes_in_after_a_later_connection_changes_nothing_that_was_answered() {
+fn late_frames_of_old_connection_lose_no_acknowledged_write() {
     on_a_cluster(async |cluster, leader, follower| {
         for round in 1..20_usize {
             let late = Duration::from_millis(20 * (round as u64 % 5 + 1));
@@ -106,7 +106,7 @@ fn what_comes_in_after_a_later_connection_changes_nothing_that_was_answered() {
 
 /// A leader whose messages are dropped steps down, and rejoins as a follower.
 #[test]
-fn a_leader_that_is_cut_off_gives_way() {
+fn partitioned_leader_is_replaced() {
     on_a_cluster(async |cluster, leader, _| {
         cluster.afflict(leader, Fault::Silent);
         cluster.write_at(leader % 3 + 1, 20).await;
