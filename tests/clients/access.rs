@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
-use quorate::config::ClientListenerConfig;
+use quorate::config::{ClientListenerConfig, ClientConfig};
 use quorate::engine::Engine;
 use quorate::runtime::Role;
-use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Error, NodeId};
+use quorate::{Client, ClientListener, Error, NodeId};
 
 use crate::cluster::{Cluster, Counter};
 
@@ -24,16 +24,16 @@ async fn closed_listener(cluster: &Cluster, id: u64) -> ClientListener {
     config.open_with_access("127.0.0.1:0", cluster.node(id).clone(), access).await.unwrap()
 }
 
-fn options() -> ClientOptions {
-    ClientOptions { deadline: Duration::from_secs(20), ..ClientOptions::default() }
+fn config() -> ClientConfig {
+    ClientConfig::default().deadline(Duration::from_secs(20))
 }
 
 pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let listener = closed_listener(&cluster, 1).await;
     let member = || [(1_u64, listener.local_addr().to_string())];
     let client = |permission| -> Client<Counter> {
-        Client::new(Remote::members_with_secret("counters", member(), secret(permission)), options())
+        Client::with_config(Remote::members_with_secret("counters", member(), secret(permission)), config())
     };
     for permission in [Permission::Write, Permission::Administer] {
         client(permission).execute(&1).await.unwrap();
@@ -44,13 +44,13 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
     assert!(refused.to_string().contains("may read, not write"), "{refused}");
 
     let stranger: Client<Counter> =
-        Client::remote("counters", member(), ClientOptions { deadline: Duration::from_secs(1), ..options() });
+        Client::with_config(Remote::members("counters", member()), config().deadline(Duration::from_secs(1)));
     let refused = stranger.query(&()).await.unwrap_err();
     assert!(refused.is_unreachable() && refused.to_string().contains("asks for a secret"), "{refused}");
 }
 
 pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine>() {
-    let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     cluster.run::<E>(4).await;
     let follower = async {
         let leader = cluster.node(1).wait_for_leader().await.unwrap();

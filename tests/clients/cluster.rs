@@ -3,12 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate::client::Remote;
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
-use quorate::{
-    ApplyContext, Client, ClientListener, ClientOptions, ClientPortOptions, FileLog, Node, Queryable,
-    StateMachine, snapshot_with_serde,
-};
+use quorate::{ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine, snapshot_with_serde};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tests::nodes::local_node;
@@ -48,16 +47,16 @@ pub(crate) struct Cluster {
     pub(crate) network: LocalNetwork,
     pub(crate) members: Vec<Option<(Node<Counter>, ClientListener)>>,
     addresses: Vec<SocketAddr>,
-    options: ClientPortOptions,
+    config: ClientListenerConfig,
     dir: TempDir,
 }
 
 impl Cluster {
-    pub(crate) async fn start<E: Engine>(options: ClientPortOptions) -> Self {
+    pub(crate) async fn start<E: Engine>(config: ClientListenerConfig) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
         let members = [const { None }; MEMBERS_MAX].into();
-        let mut cluster = Self { network, members, addresses: vec![any; MEMBERS_MAX], options, dir };
+        let mut cluster = Self { network, members, addresses: vec![any; MEMBERS_MAX], config, dir };
         for id in 1..=3 {
             cluster.run::<E>(id).await;
         }
@@ -71,7 +70,7 @@ impl Cluster {
         let node = local_node(&self.network, "counters", id, &[1, 2, 3], Counter::default());
         let node = node.storage(log).engine::<E>().start().unwrap();
         assert_eq!(node.status().engine, E::NAME);
-        let port = open(self.addresses[at], &node, self.options).await;
+        let port = open(self.addresses[at], &node, &self.config).await;
         self.addresses[at] = port.local_addr();
         self.members[at] = Some((node, port));
     }
@@ -88,7 +87,7 @@ impl Cluster {
         let at = id as usize - 1;
         let (node, port) = self.members[at].take().expect("the member runs");
         drop(port);
-        let port = open(self.addresses[at], &node, self.options).await;
+        let port = open(self.addresses[at], &node, &self.config).await;
         self.members[at] = Some((node, port));
     }
 
@@ -100,16 +99,16 @@ impl Cluster {
         self.addresses[id as usize - 1]
     }
 
-    pub(crate) fn client(&self, options: ClientOptions) -> Client<Counter> {
+    pub(crate) fn client(&self, config: ClientConfig) -> Client<Counter> {
         let members = (1..=3_u64).map(|id| (id, self.address(id).to_string()));
-        Client::remote("counters", members, options)
+        Client::with_config(Remote::members("counters", members), config)
     }
 }
 
 /// Opens a client listener. Retries, because a dropped listener releases its address asynchronously.
-async fn open(address: SocketAddr, node: &Node<Counter>, options: ClientPortOptions) -> ClientListener {
+async fn open(address: SocketAddr, node: &Node<Counter>, config: &ClientListenerConfig) -> ClientListener {
     loop {
-        match ClientListener::open(address, node.clone(), options).await {
+        match config.clone().open(address, node.clone()).await {
             Ok(port) => return port,
             Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
         }

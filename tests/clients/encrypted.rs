@@ -4,7 +4,7 @@ use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, ClientCredentials, ClientTls, ListenerTls, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::{Client, ClientPortOptions};
+use quorate::{Client};
 use tests::authority::Authority;
 
 use crate::cluster::{Cluster, Counter, LONG};
@@ -19,7 +19,7 @@ async fn encrypted<E: Engine>() {
     let authority = Authority::default();
     let [certificate, key] = authority.issue(&["node-1.counters.quorate", "127.0.0.1"]);
 
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let (authority, secret) = (authority.pem(), Secret::new("a secret of services").unwrap());
     let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
     let tls = tls.admit_pem(Permission::Administer, &authority).unwrap();

@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate::admin::Membership;
-use quorate::client::Remote;
+use quorate::client::{InProcess, Remote};
 use quorate::engine::Engine;
-use quorate::{Client, ClientOptions, ClientPortOptions, NodeId};
+use quorate::{Client, NodeId};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use testkit::Random;
 
 use crate::cluster::{Cluster, Counter, LONG};
@@ -23,8 +24,8 @@ pub(crate) fn duration() -> Duration {
 }
 
 /// Returns a client configuration whose deadline is longer than the test.
-fn stubborn() -> ClientOptions {
-    ClientOptions { deadline: Duration::from_secs(3600), ..ClientOptions::default() }
+fn stubborn() -> ClientConfig {
+    ClientConfig::default().deadline(Duration::from_secs(3600))
 }
 
 /// Increments the counter by 1 until `end` is set. Returns the response to each increment.
@@ -37,7 +38,7 @@ async fn increment(client: Client<Counter>, end: Arc<AtomicBool>) -> Vec<u64> {
 }
 
 pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
-    let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let end = Arc::new(AtomicBool::new(false));
     let clients = [(); 3].map(|()| cluster.client(stubborn()));
     // Each client has 4 commands in flight.
@@ -82,9 +83,9 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
 }
 
 pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let remote = cluster.client(stubborn());
-    let near = Client::in_process((1..=3).map(|id| cluster.node(id).clone()), stubborn());
+    let near = Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), stubborn());
     for round in 1..=30_u64 {
         let (writer, reader) = if round % 2 == 0 { (&remote, &near) } else { (&near, &remote) };
         assert_eq!(writer.execute(&1).await.unwrap().0, round);
@@ -96,9 +97,9 @@ pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
 }
 
 pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
-    let forgetful = ClientOptions { session_idle_max: Duration::from_millis(1), ..stubborn() };
-    let client = cluster.client(forgetful);
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let forgetful = stubborn().session_idle_max(Duration::from_millis(1));
+    let client = cluster.client(forgetful.clone());
     for round in 1..=5 {
         assert_eq!(client.execute(&1).await.unwrap().0, round);
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -109,16 +110,16 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
         2 << 20,
         "an answer that is not remembered reaches the client that waits for it"
     );
-    let late = ClientOptions { deadline: Duration::from_millis(1), ..forgetful };
-    let client: Client<Counter> = Client::remote("counters", [(1_u64, "127.0.0.1:1")], late);
+    let late = forgetful.deadline(Duration::from_millis(1));
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", [(1_u64, "127.0.0.1:1")]), late);
     let refused = client.execute(&1).await.unwrap_err();
     assert!(!refused.may_have_happened(), "{refused}");
 }
 
 /// At the end, none of the client's original members remains.
 pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>() {
-    let mut cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
-    let (client, end) = (cluster.client(ClientOptions::default()), Arc::new(AtomicBool::new(false)));
+    let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
+    let (client, end) = (cluster.client(ClientConfig::default()), Arc::new(AtomicBool::new(false)));
     let worker = tokio::spawn(increment(client.clone(), end.clone()));
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         cluster.run::<E>(new).await;

@@ -7,14 +7,15 @@ use quorate::client::{ClientRequest, Endpoint, Remote};
 use quorate::engine::Engine;
 use quorate::machine::{Index, Payload, SessionId};
 use quorate::storage::SessionOp;
-use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions, Error, ReadLevel};
+use quorate::{Client, Error, ReadLevel};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, Counter, LONG};
 
-fn quick() -> ClientOptions {
-    ClientOptions { deadline: Duration::from_secs(20), ..ClientOptions::default() }
+fn quick() -> ClientConfig {
+    ClientConfig::default().deadline(Duration::from_secs(20))
 }
 
 fn hello(cluster: &str) -> Vec<u8> {
@@ -38,7 +39,7 @@ async fn last_words(stream: &mut TcpStream) -> Vec<u8> {
 }
 
 pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let address = cluster.address(1);
     let mut nonsense: Vec<Vec<u8>> = vec![b"GET / HTTP/1.1\r\nHost: here\r\n\r\n".to_vec(), vec![0xff; 4096]];
     let frames: [&[u8]; 5] = [
@@ -63,10 +64,10 @@ pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>(
 }
 
 pub(crate) async fn incomplete_request_delays_no_other_client<E: Engine>() {
-    let little = ClientPortOptions { bytes_max: 1 << 20, ..ClientPortOptions::default() };
+    let little = ClientListenerConfig::default().bytes_max(1 << 20);
     let cluster = Cluster::start::<E>(little).await;
     let member = [(1_u64, cluster.address(1).to_string())];
-    let client: Client<Counter> = Client::remote("counters", member, quick());
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
     client.execute(&1).await.unwrap();
     let mut silent = Vec::new();
     for there in [0, 0, 64 << 10, 64 << 10] {
@@ -107,10 +108,10 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
     const COMMANDS: u64 = 10;
     const DROPPED: u8 = 6;
     let frame_max = Duration::from_secs(60);
-    let little = ClientPortOptions { answers_bytes_max: 1 << 20, frame_max, ..ClientPortOptions::default() };
+    let little = ClientListenerConfig::default().answers_bytes_max(1 << 20).frame_max(frame_max);
     let cluster = Cluster::start::<E>(little).await;
     let member = [(1_u64, cluster.address(1).to_string())];
-    let client: Client<Counter> = Client::remote("counters", member, quick());
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
     client.execute(&0).await.unwrap();
 
     let mut stream = welcomed(&cluster).await;
@@ -141,11 +142,11 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
 }
 
 pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     cluster.client(quick()).execute(&1).await.unwrap();
     let members = [(1_u64, "127.0.0.1:1".to_owned()), (2, cluster.address(2).to_string())];
-    let long = ClientOptions { pause: Duration::from_secs(10), ..quick() };
-    let client: Client<Counter> = Client::remote("counters", members, long);
+    let long = quick().pause(Duration::from_secs(10));
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", members), long);
     for _ in 0..4 {
         let answered = tokio::time::timeout(Duration::from_secs(5), client.query(&())).await;
         assert_eq!(answered.expect("the other member is asked at once"), Ok(1));
@@ -153,7 +154,7 @@ pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
 }
 
 pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine>() {
-    let few = ClientPortOptions { connections_max: 1, ..ClientPortOptions::default() };
+    let few = ClientListenerConfig::default().connections_max(1);
     let cluster = Cluster::start::<E>(few).await;
     let _first = welcomed(&cluster).await;
     let mut second = TcpStream::connect(cluster.address(1)).await.unwrap();
@@ -164,17 +165,17 @@ pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine
 }
 
 pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Engine>() {
-    let many = ClientPortOptions { requests_max: usize::MAX, ..ClientPortOptions::default() };
+    let many = ClientListenerConfig::default().requests_max(usize::MAX);
     let cluster = Cluster::start::<E>(many).await;
     assert!(cluster.client(quick()).execute(&1).await.is_ok());
-    let nobody = ClientPortOptions { connections_max: 0, ..ClientPortOptions::default() };
-    let refused = ClientListener::open("127.0.0.1:0", cluster.node(1).clone(), nobody).await.unwrap_err();
+    let nobody = ClientListenerConfig::default().connections_max(0);
+    let refused = nobody.open("127.0.0.1:0", cluster.node(1).clone()).await.unwrap_err();
     assert!(refused.to_string().contains("connections_max is 0; it may be 1 or more"), "{refused}");
 }
 
 /// A failure of the client's machine does not close the connection, so the listener needs keepalive.
 pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let stream = welcomed(&cluster).await;
     #[cfg(target_os = "linux")]
     tokio::time::timeout(
@@ -186,14 +187,14 @@ pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
 }
 
 pub(crate) async fn member_errors_reach_client<E: Engine>() {
-    let cluster = Cluster::start::<E>(ClientPortOptions::default()).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
     drop(stream.write_all(&hello("counters")).await);
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }
-    let impatient = ClientOptions { deadline: Duration::from_secs(4), ..ClientOptions::default() };
-    let refused = cluster.client(impatient).query(&()).await;
+    let impatient = ClientConfig::default().deadline(Duration::from_secs(4));
+    let refused = cluster.client(impatient.clone()).query(&()).await;
     assert!(matches!(refused, Err(Error::NoLeader { .. })), "{refused:?}");
     let refused = cluster.client(impatient).execute(&1).await.unwrap_err();
     // The client could not even open a session.
@@ -203,14 +204,14 @@ pub(crate) async fn member_errors_reach_client<E: Engine>() {
 pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine>() {
     // No timeout expires during this test.
     let frame_max = Duration::from_secs(3600);
-    let options = ClientPortOptions { connections_max: 1, frame_max, ..ClientPortOptions::default() };
-    let cluster = Cluster::start::<E>(options).await;
+    let config = ClientListenerConfig::default().connections_max(1).frame_max(frame_max);
+    let cluster = Cluster::start::<E>(config).await;
     let mut strangers = Vec::new();
     for _ in 0..64 {
         strangers.push(TcpStream::connect(cluster.address(1)).await.unwrap());
     }
     let member = [(1_u64, cluster.address(1).to_string())];
-    let client: Client<Counter> = Client::remote("counters", member, quick());
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
     assert_eq!(client.execute(&1).await.unwrap().0, 1);
     let words = tokio::time::timeout(Duration::from_secs(20), last_words(&mut strangers[0])).await;
     assert_eq!(words.expect("the oldest makes room"), b"");
@@ -218,7 +219,7 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
 
 pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {
     let idle_max = Duration::from_millis(200);
-    let cluster = Cluster::start::<E>(ClientPortOptions { idle_max, ..ClientPortOptions::default() }).await;
+    let cluster = Cluster::start::<E>(ClientListenerConfig::default().idle_max(idle_max)).await;
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }

@@ -12,7 +12,7 @@ use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::{LogStorage, SessionOp, StorageError};
-use quorate::{ApplyContext, Error, FileLog, NodeId, Options, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Error, FileLog, NodeId, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -35,7 +35,7 @@ async fn restore<E: Engine>(backup: &[u8], log: impl LogStorage) -> Result<Ledge
 
 /// Starts a cluster, writes `numbers`, stops the cluster, and returns its backup.
 async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     for count in numbers {
         nodes[0].propose(number(count)).await.unwrap();
     }
@@ -71,7 +71,7 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
 }
 
 pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let (_, session) =
         nodes[0].propose_in_session(SessionOp::Open { idle_max_ms: 3_600_000 }, Bytes::new()).await.unwrap();
     let SessionAnswer::Opened(session) = session else { panic!("{session:?} instead of a session") };
@@ -117,7 +117,7 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
     let dir = tempfile::tempdir().unwrap();
     let network = LocalNetwork::new();
     let log = |id: u64| FileLog::open(dir.path().join(id.to_string())).unwrap();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &Options::default()));
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &NodeConfig::default()));
     let many: Vec<u64> = (0..250_000).map(|count| u64::MAX - count).collect();
     for part in many.chunks(20_000) {
         let batch: Vec<_> = part.iter().copied().map(number).collect();
@@ -153,8 +153,8 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
 
 pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
     let network = LocalNetwork::new();
-    let options = Options { request_deadline: Duration::from_secs(2), ..Options::default() };
-    let nodes = on_network::<E>(&network, &options);
+    let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
+    let nodes = on_network::<E>(&network, &config);
     for count in 0..20 {
         while nodes[0].propose(number(count)).await.is_err() {}
     }
@@ -276,7 +276,7 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
 }
 
 pub(crate) async fn restore_over_interrupted_restore_is_refused<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let (mut older, mut newer) = (Vec::new(), Vec::new());
     nodes[0].propose(number(1)).await.unwrap();
     nodes[0].backup(&mut older).await.unwrap();

@@ -14,30 +14,30 @@ use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Index;
 use quorate::storage::LogStorage;
 use quorate::transport::SystemClock;
-use quorate::{Error, FileLog, Node, NodeId, Options, Status};
+use quorate::{Error, FileLog, Node, NodeId, NodeConfig, Status};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, SHORT_SEGMENTS, alone, leader, number};
+use crate::ledger::{Ledger, short_segments, alone, leader, number};
 use crate::parts::{Fuse, Fused, Part};
 
 /// A timeout that suffices even on a loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 fn log(dir: &Path) -> FileLog {
-    FileLog::open_with(dir, SHORT_SEGMENTS).expect("the folder is free")
+    FileLog::open_with_config(dir, short_segments()).expect("the folder is free")
 }
 
 /// Starts a node whose log, transport, clock and engine are controlled by `switch`.
 fn fused<E: Engine>(
-    (id, members): (u64, &[u64]),
+    id: u64, members: &[u64],
     log: impl LogStorage,
     network: &LocalNetwork,
     fuse: &Fuse,
-    options: Options,
+    config: NodeConfig,
 ) -> Node<Ledger> {
     Node::builder("ledger", id, members.to_vec(), Ledger::default())
-        .options(options)
+        .config(config)
         .storage(Fused(log, fuse.clone()))
         .transport(Fused(network.transport(id), fuse.clone()))
         .clock(Fused(SystemClock::new(), fuse.clone()))
@@ -47,9 +47,9 @@ fn fused<E: Engine>(
         .unwrap()
 }
 
-fn three_fused<E: Engine>(network: &LocalNetwork, fuses: &[Fuse; 3], options: &Options) -> [Node<Ledger>; 3] {
+fn three_fused<E: Engine>(network: &LocalNetwork, fuses: &[Fuse; 3], config: &NodeConfig) -> [Node<Ledger>; 3] {
     [1, 2, 3].map(|id: u64| {
-        fused::<E>((id, &[1, 2, 3]), MemoryLog::new(), network, &fuses[id as usize - 1], options.clone())
+        fused::<E>(id, &[1, 2, 3], MemoryLog::new(), network, &fuses[id as usize - 1], config.clone())
     })
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
     let others = [Part::Send, Part::TransportEvent, Part::Clock, Part::Timer, Part::Engine];
     join_all(of_the_log.into_iter().chain(others).map(async |part| {
         let (network, fuses) = (LocalNetwork::new(), [(); 3].map(|()| Fuse::default()));
-        let nodes = three_fused::<E>(&network, &fuses, &Options::default());
+        let nodes = three_fused::<E>(&network, &fuses, &NodeConfig::default());
         let first = leader(&nodes).await;
         fuses[first.id().0 as usize - 1].light(part);
         let (write, read) = (first.propose(number(1)), first.read(|_| ()));
@@ -93,11 +93,11 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
 pub(crate) async fn supervised_task_panic_stops_node_with_cause<E: Engine>() {
     // Without the other members, the write waits.
     let node = fused::<E>(
-        (1, &[1, 2, 3]),
+        1, &[1, 2, 3],
         MemoryLog::new(),
         &LocalNetwork::new(),
         &Fuse::default(),
-        Options::default(),
+        NodeConfig::default(),
     );
     node.supervise("a task that ends", async {}).await;
     let write = node.propose(number(1));
@@ -119,7 +119,7 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
     let id = 7000 + E::NAME.0.len() as u64;
     for part in [Part::LogWrite, Part::Timer] {
         let fuse = Fuse::default();
-        let node = fused::<E>((id, &[id]), log(dir.path()), &LocalNetwork::new(), &fuse, Options::default());
+        let node = fused::<E>(id, &[id], log(dir.path()), &LocalNetwork::new(), &fuse, NodeConfig::default());
         node.propose(number(1)).await.unwrap();
         fuse.light(part);
         drop(node.propose(number(2)));
@@ -132,7 +132,7 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
 
 pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
     let fuse = Fuse::default();
-    let node = fused::<E>((1, &[1]), MemoryLog::new(), &LocalNetwork::new(), &fuse, Options::default());
+    let node = fused::<E>(1, &[1], MemoryLog::new(), &LocalNetwork::new(), &fuse, NodeConfig::default());
     node.propose(number(1)).await.unwrap();
     fuse.light(Part::Snapshots);
     let error = timeout(PATIENCE, node.take_snapshot()).await.expect("it is answered").unwrap_err();
@@ -144,12 +144,12 @@ pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>
     let dir = tempfile::tempdir().unwrap();
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (answer, answered) = mpsc::channel();
-        let (path, options) = (dir.path().to_owned(), Options { apply_on, ..Options::default() });
+        let (path, config) = (dir.path().to_owned(), NodeConfig::default().apply_on(Some(apply_on)));
         // Use a separate thread, because dropping the runtime might hang.
         thread::spawn(move || {
             let runtime = current_thread();
             let node = runtime.block_on(async {
-                let node = alone::<E>(on_runtime(log(&path)), &options);
+                let node = alone::<E>(on_runtime(log(&path)), &config);
                 node.propose(number(1)).await.unwrap();
                 node
             });
@@ -158,7 +158,7 @@ pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>
             let _ = runtime.block_on(async { timeout(Duration::from_millis(3), &mut snapshot).await });
             let read = node.read(|_| ());
             drop(runtime);
-            let free = FileLog::open_with(&path, SHORT_SEGMENTS).map(drop);
+            let free = FileLog::open_with_config(&path, short_segments()).map(drop);
             let other = current_thread();
             let errors = other.block_on(async { [snapshot.await.err(), read.await.err()] });
             let _ = answer.send((node.status(), free, errors));
@@ -187,10 +187,10 @@ pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engin
         let (done, is_done) = mpsc::channel();
         thread::spawn(move || {
             let dir = tempfile::tempdir().unwrap();
-            let options = Options { apply_on, ..Options::default() };
+            let config = NodeConfig::default().apply_on(Some(apply_on));
             current_thread().block_on(async {
                 for written in [1, 3] {
-                    let node = alone::<E>(on_runtime(log(dir.path())), &options);
+                    let node = alone::<E>(on_runtime(log(dir.path())), &config);
                     assert_eq!(node.propose(number(1)).await, Ok(written));
                     node.take_snapshot().await.unwrap();
                     node.propose(number(0)).await.unwrap();
@@ -228,14 +228,9 @@ const MUCH: usize = 150_000;
 
 impl Behind {
     async fn start<E: Engine>(fuses: [Fuse; 3], apply_on: ApplyOn) -> Self {
-        let mut options = Options { apply_on, ..Options::default() };
-        options.compaction.keep_bytes = 0;
-        options.compaction.keep_bytes_max = 0;
-        options.timing.heartbeat = Duration::from_millis(20);
-        options.timing.election_timeout_min = Duration::from_millis(100);
-        options.timing.election_timeout_max = Duration::from_millis(300);
+        let config = NodeConfig::default().apply_on(Some(apply_on)).keep_bytes(0).keep_bytes_max(0).heartbeat(Duration::from_millis(20)).election_timeout_min(Duration::from_millis(100)).election_timeout_max(Duration::from_millis(300));
         let network = LocalNetwork::new();
-        let nodes = three_fused::<E>(&network, &fuses, &options);
+        let nodes = three_fused::<E>(&network, &fuses, &config);
         nodes[0].propose(number(1)).await.unwrap();
         network.isolate(3);
         for _ in 0..3 {

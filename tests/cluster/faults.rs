@@ -12,14 +12,14 @@ use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::runtime::Role;
 use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
-use quorate::{Error, FileLog, Node, Options};
+use quorate::{Error, FileLog, Node, NodeConfig};
 use testkit::simulator::Image;
 
 use crate::endings::end_of;
 use crate::ledger::{FATAL, Ledger, SLOW, alone, in_memory, leader, member, number};
 
 pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let leader = leader(&nodes).await;
     let before = leader.status().generation;
     leader.propose(number(SLOW)).await.unwrap();
@@ -30,7 +30,7 @@ pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
 }
 
 pub(crate) async fn state_machine_panic_stops_node_with_cause<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let leader = leader(&nodes).await;
     let answer = leader.propose(number(FATAL)).await;
     assert!(matches!(answer, Err(Error::OutcomeUnknown { .. })), "{answer:?}");
@@ -45,7 +45,7 @@ pub(crate) async fn failed_node_shutdown_unlocks_directory<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..5 {
         let log = FileLog::open(dir.path()).expect("the folder is free");
-        let node = alone::<E>(log, &Options::default());
+        let node = alone::<E>(log, &NodeConfig::default());
         if node.propose(number(FATAL)).await.is_err() {
             let _ = node.watch().wait_for(|status| status.stopped.is_some()).await;
         }
@@ -63,7 +63,7 @@ impl Drop for Fragile {
 }
 
 pub(crate) async fn read_panic_fails_only_that_read<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     drop(nodes[0].read(|_| Fragile));
     nodes[0].propose(number(1)).await.unwrap();
     let answer = nodes[0].read(|ledger| assert!(ledger.0.is_empty(), "on purpose")).await;
@@ -110,7 +110,7 @@ impl SimpleLog for Fickle {
 async fn fickle<E: Engine>() -> (Node<Ledger>, Fickle, [Node<Ledger>; 2]) {
     let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| Fickle::default()));
     let log = |id: u64| logs[id as usize - 1].clone();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &Options::default()));
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &NodeConfig::default()));
     let first = leader(&nodes).await;
     let id = first.id().0;
     (first, log(id), [id, id + 1].map(|at| nodes[at as usize % 3].clone()))

@@ -11,14 +11,14 @@ use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
 use quorate::machine::{Payload, SessionId};
 use quorate::runtime::{ClusterId, SessionAnswer};
 use quorate::storage::SessionOp;
-use quorate::{Error, FileLog, Host, Node, NodeId, Options, StateMachine};
+use quorate::{Error, FileLog, Host, Node, NodeId, NodeConfig, StateMachine};
 use tests::nodes::local_node;
 use tests::{stop, wait_while};
 
-use crate::ledger::{Ledger, SHORT_SEGMENTS, in_memory, number};
+use crate::ledger::{Ledger, short_segments, in_memory, number};
 
 fn log(dir: &Path, name: &str) -> FileLog {
-    FileLog::open_with(dir.join(name), SHORT_SEGMENTS).unwrap()
+    FileLog::open_with_config(dir.join(name), short_segments()).unwrap()
 }
 
 /// Starts a node of a cluster whose only initial member is node 1.
@@ -68,7 +68,7 @@ async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u
 }
 
 pub(crate) async fn cluster_id_is_equal_on_all_members_and_differs_between_clusters<E: Engine>() {
-    let [first, second] = [(); 2].map(|()| in_memory::<E>(&Options::default()));
+    let [first, second] = [(); 2].map(|()| in_memory::<E>(&NodeConfig::default()));
     let id = id_of(&first[0]).await;
     assert_eq!([id_of(&first[1]).await, id_of(&first[2]).await], [id; 2]);
     assert_ne!(id_of(&second[0]).await, id);

@@ -17,7 +17,7 @@ use tests::nodes::{local_node, lone_node};
 use tests::{stop, wait_while};
 
 use crate::identity::warning;
-use crate::ledger::{Ledger, SHORT_SEGMENTS, number};
+use crate::ledger::{Ledger, short_segments, number};
 
 const DIFFERS: &str = "was given another state than the initial members";
 
@@ -148,7 +148,7 @@ pub(crate) async fn equal_states_in_another_hash_order_bootstrap<E: Engine>() {
 
 pub(crate) async fn different_backups_prevent_the_bootstrap<E: Engine>() {
     let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
-    let log = |id: u64| FileLog::open_with(dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap();
+    let log = |id: u64| FileLog::open_with_config(dir.path().join(id.to_string()), short_segments()).unwrap();
     let cluster = NewCluster { name: "given".to_owned(), members: [1, 2, 3].map(NodeId).into() };
     for (id, state) in [(1, 5), (2, 5), (3, 6)] {
         let mut backup = Vec::new();
@@ -191,7 +191,7 @@ pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_a
 pub(crate) async fn database_of_another_cluster_is_refused_with_both_ids<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let start = |name: &str, database: &Database| {
-        let log = FileLog::open_with(dir.path().join(name), SHORT_SEGMENTS).unwrap();
+        let log = FileLog::open_with_config(dir.path().join(name), short_segments()).unwrap();
         lone_node("given", database.clone()).storage(log).engine::<E>().start()
     };
     let (own, other, mut ids) = (Database::default(), Database::default(), Vec::new());

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::config::{RecoveryMode, Timing};
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
-use quorate::{
-    ApplyContext, Error, FileLog, FileLogOptions, Node, NodeId, Options, StateMachine, Tcp,
-    snapshot_with_serde,
-};
+use quorate::{ApplyContext, Error, FileLog, Node, NodeId, NodeConfig, StateMachine, Tcp, snapshot_with_serde};
+use quorate::config::{FileLogConfig};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -42,8 +39,7 @@ impl StateMachine for Ledger {
 }
 
 /// Returns a log configuration with 1 MiB segments. Zero-filling a default segment takes long enough for a leader to lose its quorum.
-pub(crate) const SHORT_SEGMENTS: FileLogOptions =
-    FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };
+pub(crate) fn short_segments() -> FileLogConfig { FileLogConfig::default().segment_bytes(1 << 20) }
 
 /// Returns a command that appends `number`.
 pub(crate) fn number(number: u64) -> (u64, Vec<u8>) {
@@ -60,22 +56,21 @@ pub(crate) fn refusal(answer: Result<(), Error>) -> String {
 }
 
 /// Starts 3 nodes with in-memory logs.
-pub(crate) fn in_memory<E: Engine>(options: &Options) -> [Node<Ledger>; 3] {
-    on_network::<E>(&LocalNetwork::new(), options)
+pub(crate) fn in_memory<E: Engine>(config: &NodeConfig) -> [Node<Ledger>; 3] {
+    on_network::<E>(&LocalNetwork::new(), config)
 }
 
 /// Starts 3 nodes with in-memory logs on `network`, which the test can partition.
-pub(crate) fn on_network<E: Engine>(network: &LocalNetwork, options: &Options) -> [Node<Ledger>; 3] {
-    [1, 2, 3].map(|id| member::<E, _>(network, id, MemoryLog::new(), options))
+pub(crate) fn on_network<E: Engine>(network: &LocalNetwork, config: &NodeConfig) -> [Node<Ledger>; 3] {
+    [1, 2, 3].map(|id| member::<E, _>(network, id, MemoryLog::new(), config))
 }
 
 /// Starts 3 nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have election and request timeouts of 1 hour.
 pub(crate) async fn led_by_the_first<E: Engine>() -> [Node<Ledger>; 3] {
     let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
-    let timing = Timing { election_timeout_min: hour, election_timeout_max: hour, ..Timing::default() };
-    let patient = Options { timing, request_deadline: hour, ..Options::default() };
-    let start = |id, options: &Options| member::<E, _>(&network, id, MemoryLog::new(), options);
-    let nodes = [start(1, &Options::default()), start(2, &patient), start(3, &patient)];
+    let patient = NodeConfig::default().election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
+    let start = |id, config: &NodeConfig| member::<E, _>(&network, id, MemoryLog::new(), config);
+    let nodes = [start(1, &NodeConfig::default()), start(2, &patient), start(3, &patient)];
     assert_eq!(nodes[0].wait_for_leader().await, Ok(NodeId(1)));
     nodes
 }
@@ -85,9 +80,9 @@ pub(crate) fn member<E: Engine, L: LogStorage>(
     network: &LocalNetwork,
     id: u64,
     log: L,
-    options: &Options,
+    config: &NodeConfig,
 ) -> Node<Ledger> {
-    node_of::<E>(&[1, 2, 3], id, log, network.transport(id), options)
+    node_of::<E>(&[1, 2, 3], id, log, network.transport(id), config)
 }
 
 /// Starts node `id` of a cluster with the initial `members`.
@@ -96,13 +91,13 @@ pub(crate) fn node_of<E: Engine>(
     id: u64,
     log: impl LogStorage,
     transport: impl Transport,
-    options: &Options,
+    config: &NodeConfig,
 ) -> Node<Ledger> {
     let node = Node::builder("ledger", id, members.to_vec(), Ledger::default())
         .storage(log)
         .transport(transport)
         .engine::<E>()
-        .options(options.clone())
+        .config(config.clone())
         .start()
         .unwrap();
     assert_eq!(node.status().engine, E::NAME);
@@ -110,33 +105,33 @@ pub(crate) fn node_of<E: Engine>(
 }
 
 /// Starts a single-node cluster.
-pub(crate) fn alone<E: Engine>(log: impl LogStorage, options: &Options) -> Node<Ledger> {
-    node_of::<E>(&[1], 1, log, LocalNetwork::new().transport(1), options)
+pub(crate) fn alone<E: Engine>(log: impl LogStorage, config: &NodeConfig) -> Node<Ledger> {
+    node_of::<E>(&[1], 1, log, LocalNetwork::new().transport(1), config)
 }
 
 /// A 3-node cluster over TCP, with logs in files.
 pub(crate) struct OnDisk {
     /// The parent of the data directories, which are named after the node IDs.
     pub(crate) dir: TempDir,
-    options: Options,
+    config: NodeConfig,
     peers: Vec<(u64, String)>,
     nodes: Vec<Option<Node<Ledger>>>,
 }
 
 impl OnDisk {
-    pub(crate) async fn start<E: Engine>(options: Options) -> Self {
+    pub(crate) async fn start<E: Engine>(config: NodeConfig) -> Self {
         let addresses = free_ports::<3>().map(|port| format!("127.0.0.1:{port}"));
         let (dir, peers) = (tempfile::tempdir().unwrap(), (1..).zip(addresses).collect());
-        let mut cluster = Self { dir, options, peers, nodes: vec![None, None, None] };
+        let mut cluster = Self { dir, config, peers, nodes: vec![None, None, None] };
         cluster.restart_all::<E>().await;
         cluster
     }
 
     pub(crate) async fn restart<E: Engine>(&mut self, id: u64) {
         let listener = Tcp::listen(self.peers[id as usize - 1].1.as_str()).await.unwrap();
-        let log = FileLog::open_with(self.dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap();
+        let log = FileLog::open_with_config(self.dir.path().join(id.to_string()), short_segments()).unwrap();
         let node =
-            node_of::<E>(&[1, 2, 3], id, log, listener.with_peers(id, self.peers.clone()), &self.options);
+            node_of::<E>(&[1, 2, 3], id, log, listener.with_peers(id, self.peers.clone()), &self.config);
         self.nodes[id as usize - 1] = Some(node);
     }
 

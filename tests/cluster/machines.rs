@@ -9,14 +9,11 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::storage::SessionOp;
-use quorate::{
-    ApplyContext, CompactionPolicy, Error, FileLog, Node, Options, StartError, StateMachine, Status,
-    snapshot_with_serde,
-};
+use quorate::{ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, Status, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};
 
-use crate::ledger::SHORT_SEGMENTS;
+use crate::ledger::short_segments;
 
 /// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]
@@ -70,9 +67,9 @@ impl StateMachine for Diary {
 }
 
 fn diary<E: Engine>(dir: &Path, machine: Diary) -> Result<Node<Diary>, StartError> {
-    let eager = CompactionPolicy { snapshot_every_entries: 7, keep_bytes: 0, ..CompactionPolicy::default() };
+    let eager = NodeConfig::default().snapshot_every_entries(7).keep_bytes(0);
     let node = lone_node("diary", machine).storage(FileLog::open(dir)?).engine::<E>();
-    node.options(Options { compaction: eager, ..Options::default() }).start()
+    node.config(eager).start()
 }
 
 pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>() {
@@ -129,14 +126,14 @@ impl StateMachine for Forgetful {
 
 pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
-    let eager = CompactionPolicy { snapshot_every_entries: 5, keep_bytes: 0, ..CompactionPolicy::default() };
+    let eager = NodeConfig::default().snapshot_every_entries(5).keep_bytes(0);
     for incarnation in 0..2 {
         let builder = lone_node("forgetful", Forgetful::default());
         // Debug builds verify snapshots by default.
         let builder = if cfg!(debug_assertions) { builder } else { builder.verify_snapshots() };
-        let log = FileLog::open_with(dir.path(), SHORT_SEGMENTS).unwrap();
+        let log = FileLog::open_with_config(dir.path(), short_segments()).unwrap();
         let node = builder.storage(log).engine::<E>();
-        let node = node.options(Options { compaction: eager, ..Options::default() }).start().unwrap();
+        let node = node.config(eager.clone()).start().unwrap();
         for add in 1..=20 {
             assert_eq!(node.propose(1).await, Ok(incarnation * 20 + add), "nothing is lost");
         }
@@ -180,7 +177,7 @@ pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
     let nodes = [1, 2, 3].map(|id| {
         let mistakes_at = (id == 2).then_some(13);
         let node = local_node(&network, "sums", id, &[1, 2, 3], Sum { sum: 0, mistakes_at }).engine::<E>();
-        node.options(Options { compare_every_entries: 5, ..Options::default() }).start().unwrap()
+        node.config(NodeConfig::default().compare_every_entries(5)).start().unwrap()
     });
     let sound = &nodes[0];
     for add in 0..13 {

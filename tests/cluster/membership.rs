@@ -9,7 +9,7 @@ use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::runtime::Role;
-use quorate::{Error, Node, NodeId, Options, Status};
+use quorate::{Error, Node, NodeId, NodeConfig, Status};
 use testkit::protocol::voters;
 use tokio::task::JoinHandle;
 
@@ -324,8 +324,8 @@ pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine
 }
 
 pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
-    let options = Options { command_bytes_max: 2_000, entry_bytes_max: 2_000, ..Options::default() };
-    let node = alone::<E>(MemoryLog::new(), &options);
+    let config = NodeConfig::default().command_bytes_max(2_000).entry_bytes_max(2_000);
+    let node = alone::<E>(MemoryLog::new(), &config);
     let address = "a".repeat(Membership::ADDRESS_BYTES_MAX - 3);
     let mut added = 0;
     let refused = loop {

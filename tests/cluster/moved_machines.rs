@@ -5,10 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::engine::Engine;
-use quorate::{
-    ApplyContext, Error, FileLog, FileLogOptions, Node, NodeId, Options, Raft, StateMachine, Tcp,
-    snapshot_with_serde,
-};
+use quorate::{ApplyContext, Error, FileLog, Node, NodeId, NodeConfig, Raft, StateMachine, Tcp, snapshot_with_serde};
+use quorate::config::{FileLogConfig};
 use tests::ports::free_ports;
 use tests::stop;
 use tokio::time::{sleep, timeout};
@@ -42,12 +40,12 @@ async fn start(dir: &Path, id: u64, peers: &Addresses) -> Node<Numbers> {
 fn run<E: Engine>(dir: &Path, id: u64, initial_members: &[u64], transport: Tcp) -> Node<Numbers> {
     let node = Node::builder("numbers", id, initial_members.iter().copied(), Numbers::default());
     let node = if initial_members.contains(&id) { node } else { node.join() };
-    let log = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
-    node.storage(FileLog::open_with(dir.join(id.to_string()), log).unwrap())
+    let log = FileLogConfig::default().segment_bytes(1 << 20);
+    node.storage(FileLog::open_with_config(dir.join(id.to_string()), log).unwrap())
         .transport(transport)
         .engine::<E>()
         // The last member to stop waits half of this timeout for a leadership transfer.
-        .options(Options { request_deadline: Duration::from_secs(2), ..Options::default() })
+        .config(NodeConfig::default().request_deadline(Duration::from_secs(2)))
         .start()
         .unwrap()
 }

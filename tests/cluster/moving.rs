@@ -6,7 +6,7 @@ use quorate::admin::change_engine;
 use quorate::engine::{AutoEngine, DefaultEngine, Engine};
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
-use quorate::{FileLog, MultiPaxos, Node, Options, Raft};
+use quorate::{FileLog, MultiPaxos, Node, NodeConfig, Raft};
 
 use crate::ledger::{Ledger, member, number};
 use tests::nodes::local_node;
@@ -15,7 +15,7 @@ use tests::stop;
 fn start<E: Engine>(dir: &Path) -> [Node<Ledger>; 3] {
     let network = LocalNetwork::new();
     let log = |id: u64| FileLog::open(dir.join(id.to_string())).unwrap();
-    [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &Options::default()))
+    [1, 2, 3].map(|id| member::<E, _>(&network, id, log(id), &NodeConfig::default()))
 }
 
 /// Writes `numbers`, takes a snapshot on node 1, and stops all nodes. Returns the index of the last write.

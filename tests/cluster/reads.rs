@@ -7,14 +7,14 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::runtime::Role;
-use quorate::{Error, Node, Options, ReadLevel};
+use quorate::{Error, Node, NodeConfig, ReadLevel};
 use tests::nodes::local_node;
 use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, leader, number, on_network};
 
 pub(crate) async fn read_does_not_wait_for_later_writes<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     nodes[0].propose(number(1)).await.unwrap();
     let read = nodes[1].read(|ledger| ledger.0.len());
     let later: Vec<_> = (0..100).map(|count| nodes[0].propose((count, vec![0; 10_000]))).collect();
@@ -28,7 +28,7 @@ pub(crate) async fn read_does_not_wait_for_later_writes<E: Engine>() {
 const HOUR: ReadLevel = ReadLevel::Stale { max_lag: Duration::from_secs(3600) };
 
 pub(crate) async fn reads_at_every_level_meet_their_guarantee<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let mut seen = 0;
     for round in 1..=50_usize {
         let (writer, reader) = (&nodes[round % 3], &nodes[(round / 3) % 3]);
@@ -44,8 +44,8 @@ pub(crate) async fn reads_at_every_level_meet_their_guarantee<E: Engine>() {
 }
 
 pub(crate) async fn read_of_unreached_index_times_out<E: Engine>() {
-    let options = Options { request_deadline: Duration::from_secs(2), ..Options::default() };
-    let nodes = in_memory::<E>(&options);
+    let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
+    let nodes = in_memory::<E>(&config);
     let (index, _) = nodes[0].propose_indexed(number(1)).await.unwrap();
     let never = nodes[0].read_at(ReadLevel::AtLeast(Index(index.0 + 1000)), |_| ()).await;
     assert!(matches!(never, Err(Error::NoLeader { .. })), "{never:?}");
@@ -54,7 +54,7 @@ pub(crate) async fn read_of_unreached_index_times_out<E: Engine>() {
 /// A partitioned follower serves stale reads until its state is older than `max_lag`.
 pub(crate) async fn partitioned_node_serves_stale_reads_until_max_lag<E: Engine>() {
     let network = LocalNetwork::new();
-    let nodes = on_network::<E>(&network, &Options::default());
+    let nodes = on_network::<E>(&network, &NodeConfig::default());
     let leader = leader(&nodes).await;
     let lone = nodes.iter().find(|node| node.id() != leader.id()).unwrap();
     let (index, _) = lone.propose_indexed(number(1)).await.unwrap();
@@ -95,11 +95,11 @@ fn with_leases<E: Engine>() -> E::Options {
     let mut options = E::Options::default();
     let any: &mut dyn Any = &mut options;
     #[cfg(feature = "raft")]
-    if let Some(raft) = any.downcast_mut::<quorate::RaftOptions>() {
+    if let Some(raft) = any.downcast_mut::<quorate::config::RaftConfig>() {
         raft.lease_drift_ppm_max = Some(1000);
     }
     #[cfg(feature = "multi-paxos")]
-    if let Some(multi_paxos) = any.downcast_mut::<quorate::MultiPaxosOptions>() {
+    if let Some(multi_paxos) = any.downcast_mut::<quorate::config::MultiPaxosConfig>() {
         multi_paxos.lease_drift_ppm_max = Some(1000);
     }
     options

@@ -8,9 +8,7 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::transport::Lane;
-use quorate::{
-    ApplyContext, CompactionPolicy, FileLog, Node, NodeId, Options, StateMachine, snapshot_with_serde,
-};
+use quorate::{ApplyContext, FileLog, Node, NodeId, NodeConfig, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::watched::Watched;
 
@@ -68,10 +66,7 @@ impl Cluster {
     }
 
     fn start_node<E: Engine>(&mut self, id: u64) {
-        let (snapshot_every_entries, keep_bytes) = (30, self.keep_bytes);
-        let compaction =
-            CompactionPolicy { snapshot_every_entries, keep_bytes, ..CompactionPolicy::default() };
-        let options = Options { compaction, snapshot_source: SnapshotSource::Follower, ..Options::default() };
+        let config = NodeConfig::default().snapshot_every_entries(30).keep_bytes(self.keep_bytes).snapshot_source(SnapshotSource::Follower);
         let at = id as usize - 1;
         let (network, cut) = (self.network.clone(), self.cut.clone());
         let (pieces, pieces_max) = (self.pieces[at].clone(), self.pieces_max[at].clone());
@@ -88,7 +83,7 @@ impl Cluster {
             .storage(FileLog::open(self.dir.path().join(id.to_string())).unwrap())
             .transport(transport)
             .engine::<E>()
-            .options(options);
+            .config(config);
         self.nodes[at] = Some(node.start().unwrap());
     }
 

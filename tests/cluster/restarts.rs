@@ -4,12 +4,12 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::storage::LogStorage;
-use quorate::{CompactionPolicy, Error, FileLog, Options};
+use quorate::{Error, FileLog, NodeConfig};
 
 use crate::ledger::{OnDisk, node_of, number};
 
 pub(crate) async fn node_after_short_downtime_catches_up_from_log<E: Engine>() {
-    let mut cluster = OnDisk::start::<E>(Options::default()).await;
+    let mut cluster = OnDisk::start::<E>(NodeConfig::default()).await;
     cluster.node(1).propose(number(1)).await.unwrap();
     let (leader, away) = cluster.leader_and_follower().await;
     cluster.stop(away).await;
@@ -22,10 +22,8 @@ pub(crate) async fn node_after_short_downtime_catches_up_from_log<E: Engine>() {
 }
 
 /// Returns a configuration that takes a snapshot every 50 entries and retains 1,000 bytes of log.
-fn eager() -> Options {
-    let compaction =
-        CompactionPolicy { snapshot_every_entries: 50, keep_bytes: 1000, ..CompactionPolicy::default() };
-    Options { compaction, ..Options::default() }
+fn eager() -> NodeConfig {
+    NodeConfig::default().snapshot_every_entries(50).keep_bytes(1000)
 }
 
 pub(crate) async fn node_after_long_downtime_gets_snapshot<E: Engine>() {
@@ -65,8 +63,7 @@ pub(crate) async fn log_is_compacted_after_snapshots<E: Engine>() {
 }
 
 pub(crate) async fn snapshot_on_request_is_taken_on_that_node_only<E: Engine>() {
-    let compaction = CompactionPolicy { snapshot_every_bytes: 0, ..CompactionPolicy::default() };
-    let mut cluster = OnDisk::start::<E>(Options { compaction, ..Options::default() }).await;
+    let mut cluster = OnDisk::start::<E>(NodeConfig::default().snapshot_every_bytes(0)).await;
     for count in 0..20 {
         cluster.node(count % 3 + 1).propose(number(count)).await.unwrap();
     }
@@ -106,7 +103,7 @@ pub(crate) async fn initial_members_differing_from_log_cause_warning<E: Engine>(
     let dir = tempfile::tempdir().unwrap();
     let start = |members: &[u64]| {
         let log = FileLog::open(dir.path().join("1")).unwrap();
-        node_of::<E>(members, 1, log, LocalNetwork::new().transport(1), &Options::default())
+        node_of::<E>(members, 1, log, LocalNetwork::new().transport(1), &NodeConfig::default())
     };
     let node = start(&[1]);
     node.propose(number(1)).await.unwrap();

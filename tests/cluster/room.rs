@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
-use quorate::{Error, FileLog, FileLogOptions, Node, NodeId, Options, Status};
+use quorate::{Error, FileLog, Node, NodeId, NodeConfig, Status};
+use quorate::config::{FileLogConfig};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::FaultPlan;
 use tokio::time::timeout;
@@ -17,8 +18,8 @@ use tests::stop;
 /// Opens a file log whose free disk space `plan` controls.
 fn log_on(plan: &FaultPlan, dir: &Path) -> FileLog {
     let folder = Arc::new(RealFolder::open(dir).unwrap());
-    let options = FileLogOptions { segment_bytes: 64 << 10, ..FileLogOptions::default() };
-    FileLog::open_in(plan.over(folder), options).unwrap()
+    let config = FileLogConfig::default().segment_bytes(64 << 10);
+    FileLog::open_in_with_config(plan.over(folder), config).unwrap()
 }
 
 async fn until_room(node: &Node<Ledger>, value: u64) {
@@ -48,7 +49,7 @@ async fn fill(node: &Node<Ledger>) -> u64 {
 pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let plan = FaultPlan::default();
-    let start = || alone::<E>(log_on(&plan, dir.path()), &Options::default());
+    let start = || alone::<E>(log_on(&plan, dir.path()), &NodeConfig::default());
     let node = start();
     node.propose(number(0)).await.unwrap();
     plan.set_room(Some(1 << 20));
@@ -81,7 +82,7 @@ impl Trio {
         let plans = [(); 3].map(|()| FaultPlan::default());
         let nodes = [1, 2, 3].map(|id| {
             let log = log_on(&plans[id as usize - 1], &dir.path().join(id.to_string()));
-            member::<E, _>(&network, id, log, &Options::default())
+            member::<E, _>(&network, id, log, &NodeConfig::default())
         });
         let leader = nodes[0].wait_for_leader().await.unwrap().0 as usize - 1;
         let roles = [leader, (leader + 1) % 3, (leader + 2) % 3];

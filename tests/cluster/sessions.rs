@@ -7,7 +7,7 @@ use quorate::engine::Engine;
 use quorate::machine::{Index, Payload, SessionId};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
-use quorate::{CompactionPolicy, Error, Node, Options};
+use quorate::{Error, Node, NodeConfig};
 
 use crate::ledger::{Ledger, OnDisk, in_memory, number};
 
@@ -41,7 +41,7 @@ async fn ask_until_answered(node: &Node<Ledger>, op: SessionOp, command: u64) ->
 }
 
 pub(crate) async fn commands_in_and_outside_sessions_keep_their_order<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let session = open(&nodes[0], HOUR).await;
     let node = &nodes[1];
     let mut waiting = Vec::new();
@@ -61,7 +61,7 @@ pub(crate) async fn commands_in_and_outside_sessions_keep_their_order<E: Engine>
 }
 
 pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let (idle, busy) = (open(&nodes[0], 1).await, open(&nodes[0], HOUR).await);
     tokio::time::sleep(Duration::from_millis(20)).await;
     let command = |session| SessionOp::Command { session, sequence: 1, acknowledged: 1 };
@@ -76,8 +76,8 @@ pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
 }
 
 pub(crate) async fn session_responses_survive_snapshots_and_restarts<E: Engine>() {
-    let eager = CompactionPolicy { snapshot_every_entries: 10, keep_bytes: 0, ..CompactionPolicy::default() };
-    let mut cluster = OnDisk::start::<E>(Options { compaction: eager, ..Options::default() }).await;
+    let eager = NodeConfig::default().snapshot_every_entries(10).keep_bytes(0);
+    let mut cluster = OnDisk::start::<E>(eager).await;
     let session = open(cluster.node(1), HOUR).await;
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
     let answer = ask_until_answered(cluster.node(1), op, 7).await;

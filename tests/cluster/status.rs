@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::transport::SystemClock;
-use quorate::{Options, Status};
+use quorate::{NodeConfig, Status};
 use tests::nodes::lone_node;
 use tokio::time::timeout;
 
@@ -30,7 +30,7 @@ pub(crate) async fn status_shows_last_change_without_timer<E: Engine>() {
 
 /// The leader's status includes acknowledgements that arrive after the entry is committed.
 pub(crate) async fn idle_leader_status_shows_all_peers_matched<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let leader = leader(&nodes).await;
     let all_hold_it = |status: &Status| {
         status.peers.len() >= 2 && status.peers.iter().all(|peer| peer.matched == status.last)

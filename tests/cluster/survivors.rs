@@ -7,7 +7,7 @@ use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::runtime::StoreId;
-use quorate::{CompactionPolicy, FileLog, Node, NodeId, Options};
+use quorate::{FileLog, Node, NodeId, NodeConfig};
 
 use crate::ledger::{Ledger, number};
 use tests::nodes::local_node;
@@ -17,9 +17,8 @@ const OLD: &str = "ledger";
 const NEW: &str = "ledger-anew";
 
 /// Returns a configuration under which some entries are in a snapshot and some only in the log.
-fn options() -> Options {
-    let compaction = CompactionPolicy { snapshot_every_entries: 20, ..CompactionPolicy::default() };
-    Options { compaction, ..Options::default() }
+fn config() -> NodeConfig {
+    NodeConfig::default().snapshot_every_entries(20)
 }
 
 fn log(dir: &Path, name: &str) -> FileLog {
@@ -39,7 +38,7 @@ fn start<E: Engine>(
     log: FileLog,
 ) -> Node<Ledger> {
     let node = local_node(network, cluster, id, members, Ledger::default()).storage(log);
-    node.engine::<E>().options(options()).start().unwrap()
+    node.engine::<E>().config(config()).start().unwrap()
 }
 
 /// Writes `numbers` on 3 members and stops them. Returns the ledger's contents.

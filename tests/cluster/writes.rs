@@ -10,7 +10,8 @@ use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Index;
 use quorate::storage::SessionOp;
 use quorate::transport::{Clock, SystemClock, TcpListener};
-use quorate::{Error, Node, Options, ReadLevel, Tcp, TcpOptions};
+use quorate::{Error, Node, NodeConfig, ReadLevel, Tcp};
+use quorate::config::{TcpConfig};
 use tests::nodes::local_node;
 
 use crate::ledger::{Ledger, in_memory, leader, member, number};
@@ -22,13 +23,13 @@ pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Eng
     let peers: Vec<_> = (1..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
     let start = |(id, listener): (u64, TcpListener)| {
         let frame_bytes_max = if id == 3 { 2 << 20 } else { 16 << 20 };
-        let options = TcpOptions { frame_bytes_max, ..TcpOptions::default() };
+        let config = TcpConfig::default().frame_bytes_max(frame_bytes_max);
         let command_bytes_max = frame_bytes_max / 2;
         let node = Node::builder("ledger", id, [1, 2, 3], Ledger::default())
             .storage(MemoryLog::new())
-            .transport(listener.with_peers(id, peers.clone()).with_options(options))
+            .transport(listener.with_peers(id, peers.clone()).with_config(config))
             .engine::<E>()
-            .options(Options { command_bytes_max, ..Options::default() });
+            .config(NodeConfig::default().command_bytes_max(command_bytes_max));
         node.start().unwrap()
     };
     let nodes: Vec<Node<Ledger>> = (1..).zip(listeners).map(start).collect();
@@ -38,7 +39,7 @@ pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Eng
 }
 
 pub(crate) async fn writes_of_one_handle_keep_their_order<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     for node in &nodes {
         let before = node.read(|ledger| ledger.0.len() as u64).await.unwrap();
         let writes: Vec<_> = (0..1000).map(|count| node.propose(number(count))).collect();
@@ -48,7 +49,7 @@ pub(crate) async fn writes_of_one_handle_keep_their_order<E: Engine>() {
 }
 
 pub(crate) async fn dropped_future_does_not_cancel_write<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     leader(&nodes).await;
     for node in &nodes {
         drop(node.propose(number(7)));
@@ -60,7 +61,7 @@ pub(crate) async fn dropped_future_does_not_cancel_write<E: Engine>() {
 }
 
 pub(crate) async fn oversized_command_is_refused_without_effect<E: Engine>() {
-    let small = Options { command_bytes_max: 100, ..Options::default() };
+    let small = NodeConfig::default().command_bytes_max(100);
     let nodes = in_memory::<E>(&small);
     let refused = nodes[1].propose((1, vec![0; 200])).await.unwrap_err();
     assert!(matches!(refused, Error::TooLarge { bytes: 203, bytes_max: 100 }), "{refused:?}");
@@ -70,7 +71,7 @@ pub(crate) async fn oversized_command_is_refused_without_effect<E: Engine>() {
 
 /// Under concurrent writes, the commands of a batch stay adjacent and get their own responses.
 pub(crate) async fn batch_under_concurrent_writes_stays_contiguous<E: Engine>() {
-    let nodes = in_memory::<E>(&Options { entry_bytes_max: 300, ..Options::default() });
+    let nodes = in_memory::<E>(&NodeConfig::default().entry_bytes_max(300));
     let mut batches = Vec::new();
     let mut singles = Vec::new();
     for round in 0..40 {
@@ -97,7 +98,7 @@ pub(crate) async fn batch_under_concurrent_writes_stays_contiguous<E: Engine>() 
 }
 
 pub(crate) async fn oversized_batch_is_refused_without_effect<E: Engine>() {
-    let small = Options { command_bytes_max: 100, entry_bytes_max: 1000, ..Options::default() };
+    let small = NodeConfig::default().command_bytes_max(100).entry_bytes_max(1000);
     let nodes = in_memory::<E>(&small);
     let sizes = |sizes: [usize; 3]| sizes.map(|bytes| (1, vec![0; bytes]));
     let refused = nodes[1].propose_batch(sizes([1, 1, 200])).await.unwrap_err();
@@ -108,7 +109,7 @@ pub(crate) async fn oversized_batch_is_refused_without_effect<E: Engine>() {
 }
 
 pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>() {
-    let small = Options { request_bytes_max: 4000, command_bytes_max: 2000, ..Options::default() };
+    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(2000);
     let nodes = in_memory::<E>(&small);
     let node = &nodes[0];
     let writes: Vec<_> = (0..50).map(|count| node.propose((count, vec![0; 1000]))).collect();
@@ -123,7 +124,7 @@ pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>(
 
 /// A request as large as the whole budget is admitted at once, which proves that earlier requests released their shares.
 pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
-    let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
+    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let [node, b, c] = in_memory::<E>(&small);
     let whole = async || node.try_propose((0, vec![0; 3990])).await;
     assert_eq!(whole().await, Ok(1));
@@ -149,7 +150,7 @@ pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
 
 /// The task that proposed the waiting write does not poll it, and sends another request to the node.
 pub(crate) async fn unpolled_write_waiting_for_budget_blocks_no_other<E: Engine>() {
-    let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
+    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let nodes = in_memory::<E>(&small);
     let first = nodes[0].propose((1, vec![0; 3990]));
     let mut left_alone = Box::pin(nodes[0].propose((2, vec![0; 3990])));
@@ -161,14 +162,14 @@ pub(crate) async fn unpolled_write_waiting_for_budget_blocks_no_other<E: Engine>
 
 /// A task that awaits many writes stores and moves as many futures.
 pub(crate) async fn write_future_is_small<E: Engine>() {
-    let nodes = in_memory::<E>(&Options::default());
+    let nodes = in_memory::<E>(&NodeConfig::default());
     let write = nodes[0].propose(number(1));
     assert!(size_of_val(&write) <= 32, "{} bytes", size_of_val(&write));
     assert_eq!(write.await, Ok(1));
 }
 
 pub(crate) async fn write_without_majority_is_not_acknowledged<E: Engine>() {
-    let [a, b, c] = in_memory::<E>(&Options::default());
+    let [a, b, c] = in_memory::<E>(&NodeConfig::default());
     a.propose(number(1)).await.unwrap();
     b.shutdown().await;
     c.shutdown().await;
@@ -183,7 +184,7 @@ pub(crate) async fn write_without_majority_is_not_acknowledged<E: Engine>() {
 
 /// Shutdown also completes the requests that wait for budget, and all later requests.
 pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
-    let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
+    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let nodes = in_memory::<E>(&small);
     let node = leader(&nodes).await;
     let writes: Vec<_> = (0..100).map(|count| node.propose(number(count))).collect();
@@ -203,7 +204,7 @@ pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
 }
 
 pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engine>() {
-    let small = Options { request_bytes_max: 4000, command_bytes_max: 4000, ..Options::default() };
+    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let within = runtime.enter();
     // The other members do not run.

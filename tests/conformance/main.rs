@@ -6,7 +6,8 @@ mod kept_log;
 
 use quorate::client::Secret;
 use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::{FileLog, FileLogOptions, NodeId, Tcp, TcpOptions};
+use quorate::{FileLog, NodeId, Tcp};
+use quorate::config::{FileLogConfig, TcpConfig};
 use storage_file::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
 
@@ -15,8 +16,8 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 
 fn in_a_folder() -> impl FnMut() -> FileLog {
     let folder = tempfile::tempdir().expect("a folder");
-    let options = FileLogOptions { segment_bytes: SEGMENT_BYTES, inline: false, ..FileLogOptions::default() };
-    move || FileLog::open_with(folder.path().join("log"), options).expect("it was closed")
+    let config = FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(false);
+    move || FileLog::open_with_config(folder.path().join("log"), config).expect("it was closed")
 }
 
 #[test]
@@ -37,9 +38,9 @@ fn file_log_when_the_power_fails() {
             disk.crash();
             let power_off_at = fails_at.map(|n| disk.counts().operations + n);
             disk.set_faults(Faults { power_off_at, ..Faults::default() });
-            let options =
-                FileLogOptions { segment_bytes: SEGMENT_BYTES, inline: true, ..FileLogOptions::default() };
-            FileLog::open_in(disk.folder("/log"), options)
+            let config =
+                FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(true);
+            FileLog::open_in_with_config(disk.folder("/log"), config)
         }
     });
 }
@@ -75,10 +76,10 @@ async fn over_tcp_with(secure: impl Fn(NodeId, Tcp) -> Tcp) -> [Tcp; 3] {
     let peers: Vec<_> = listeners.iter().map(|(node, listener)| (*node, listener.local_addr())).collect();
     // Smaller queues fill sooner.
     let (data_queue_bytes_max, bulk_queue_bytes_max) = (24 << 20, 24 << 20);
-    let options = TcpOptions { data_queue_bytes_max, bulk_queue_bytes_max, ..TcpOptions::default() };
+    let config = TcpConfig::default().data_queue_bytes_max(data_queue_bytes_max).bulk_queue_bytes_max(bulk_queue_bytes_max);
     let ends = listeners.into_iter();
     let ends = ends.map(|(node, listener)| {
-        secure(node, listener.with_peers(node, &peers).with_options(options.clone()))
+        secure(node, listener.with_peers(node, &peers).with_config(config.clone()))
     });
     ends.collect::<Vec<_>>().try_into().expect("three ends")
 }

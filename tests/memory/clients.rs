@@ -14,7 +14,7 @@ use quorate::machine::Raw;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, Client, ClientListener, FileLog, Node, NodeConfig, Queryable, StateMachine,
+    ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine,
     snapshot_with_serde,
 };
 use tempfile::TempDir;
@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, options, write,
+    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
 };
 
 const KIB: usize = 1 << 10;
@@ -98,7 +98,7 @@ impl<S: Queryable + Default> Member<S> {
             .storage(log.unwrap())
             .transport(LocalNetwork::new().transport(1))
             .engine::<E>()
-            .config(NodeConfig::from(options()).request_deadline(NEVER));
+            .config(config().request_deadline(NEVER));
         let node = node.start().unwrap();
         let port = ClientListenerConfig::default().bytes_max(PORT_BYTES).answers_bytes_max(PORT_BYTES);
         let port = port.idle_max(patience).frame_max(patience).open("127.0.0.1:0", node.clone());

@@ -16,12 +16,10 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate::admin::NewCluster;
 use quorate::backup::restore_backup;
-use quorate::config::RecoveryMode;
-use quorate::engine::{Engine, FlowLimits};
+use quorate::engine::Engine;
 use quorate::machine::{Failure, Raw, Snapshot};
-use quorate::{
-    ApplyContext, FileLog, FileLogOptions, Node, NodeId, Options, StateMachine, Tcp, snapshot_with_serde,
-};
+use quorate::{ApplyContext, FileLog, Node, NodeId, NodeConfig, StateMachine, Tcp, snapshot_with_serde};
+use quorate::config::{FileLogConfig};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tests::nodes::lone_node;
 use tests::ports::free_ports;
@@ -55,18 +53,9 @@ impl StateMachine for Weight {
     snapshot_with_serde!();
 }
 
-fn options() -> Options {
-    let flow = FlowLimits { inflight_bytes_max: MIB, ..FlowLimits::default() };
-    let (cache_bytes_max, apply_bytes_max, command_bytes_max) = (MIB, MIB, MIB);
-    let request_bytes_max = 2 * MIB;
-    Options {
-        flow,
-        cache_bytes_max,
-        apply_bytes_max,
-        command_bytes_max,
-        request_bytes_max,
-        ..Options::default()
-    }
+/// Returns a node configuration with the budgets of [`BUDGETS_BYTES`].
+fn config() -> NodeConfig {
+NodeConfig::default().inflight_bytes_max(MIB).cache_bytes_max(MIB).apply_bytes_max(MIB).command_bytes_max(MIB).request_bytes_max(2 * MIB)
 }
 
 async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
@@ -75,11 +64,11 @@ async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
     let mut nodes = Vec::new();
     for (id, _) in &peers {
         let segments =
-            FileLogOptions { segment_bytes: MIB as u64, inline: false, confirmed: RecoveryMode::Strict };
-        let log = FileLog::open_with(dir.join(id.to_string()), segments).unwrap();
+            FileLogConfig::default().segment_bytes(MIB as u64);
+        let log = FileLog::open_with_config(dir.join(id.to_string()), segments).unwrap();
         let node = Node::builder("weights", *id, [1, 2, 3], Weight::default()).storage(log);
         let transport = Tcp::bind(*id, &peers).await.unwrap();
-        nodes.push(node.transport(transport).engine::<E>().options(options()).start().unwrap());
+        nodes.push(node.transport(transport).engine::<E>().config(config()).start().unwrap());
     }
     nodes
 }
@@ -203,7 +192,7 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let _alone = ALONE.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let node = lone_node("shelf", Shelf::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
-    let node = node.engine::<E>().options(options()).start().unwrap();
+    let node = node.engine::<E>().config(config()).start().unwrap();
     while held_bytes() < SHELF_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
     }

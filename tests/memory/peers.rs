@@ -15,7 +15,7 @@ use tests::proxy::{Fault, Wire};
 use tokio::time::timeout;
 
 use crate::{
-    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, options, write,
+    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
 };
 
 const MAY_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);
@@ -56,7 +56,7 @@ impl Cluster {
             let node = Node::builder("weights", id, [1, 2, 3], Weight::default())
                 .storage(log.unwrap())
                 .transport(listener.with_peers(id, peers.clone()).with_config(tcp.clone()));
-            nodes.push(node.engine::<E>().options(options()).start().unwrap());
+            nodes.push(node.engine::<E>().config(config()).start().unwrap());
         }
         for node in &nodes {
             write(node, 1).await;

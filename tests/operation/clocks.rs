@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use quorate::config::Timing;
 use quorate::engine::Time;
 use quorate::local::LocalNetwork;
 use quorate::machine::LogTime;
 use quorate::transport::{Clock, SystemClock, Timer};
-use quorate::{ApplyContext, Node, Options, StateMachine};
+use quorate::{ApplyContext, Node, NodeConfig, StateMachine};
 use tests::engines::Needs;
 use tests::nodes::local_node;
 use tests::selected;
@@ -60,12 +59,11 @@ impl Cluster {
     fn start() -> Self {
         let [heartbeat, election_timeout_min, election_timeout_max] =
             [20, 300, 600].map(Duration::from_millis);
-        let timing = Timing { heartbeat, election_timeout_min, election_timeout_max };
-        let options = Options { timing, ..Options::default() };
+        let config = NodeConfig::default().heartbeat(heartbeat).election_timeout_min(election_timeout_min).election_timeout_max(election_timeout_max);
         let (network, clocks) = (LocalNetwork::new(), vec![Off::default(), Off::default(), Off::default()]);
         let nodes = (1..=3).zip(&clocks).map(|(id, clock)| {
             let node = local_node(&network, "clocks", id, &[1, 2, 3], Times::default());
-            node.clock(clock.clone()).options(options.clone()).start().unwrap()
+            node.clock(clock.clone()).config(config.clone()).start().unwrap()
         });
         Self { nodes: nodes.collect(), clocks }
     }

@@ -9,7 +9,7 @@ use quorate::config::ApplyOn;
 use quorate::engine::AutoEngine;
 use quorate::local::LocalNetwork;
 use quorate::runtime::Role;
-use quorate::{ApplyContext, Node, Options, StateMachine};
+use quorate::{ApplyContext, Node, NodeConfig, StateMachine};
 use tests::engines::Needs;
 use tests::nodes::{local_node, lone_node, three_nodes};
 use tests::selected;
@@ -244,8 +244,8 @@ async fn lines_from_other_threads_name_their_node() {
     for (cluster, apply_on) in places {
         let network = LocalNetwork::new();
         let node = |id: u64, applied| {
-            let options = Options { apply_on, ..Options::default() };
-            local_node(&network, cluster, id, &[1], Talkative { applied }).options(options)
+            let config = NodeConfig::default().apply_on(Some(apply_on));
+            local_node(&network, cluster, id, &[1], Talkative { applied }).config(config)
         };
         // No entry contains its initial state, so a node that joins gets a snapshot.
         let (initial_member, joined) = (node(1, 1).start().unwrap(), node(2, 0).start().unwrap());
@@ -274,7 +274,7 @@ async fn lines_from_other_threads_name_their_node() {
 #[cfg(feature = "file")]
 #[tokio::test]
 async fn storage_warnings_name_their_node() {
-    use quorate::{FileLog, FileLogOptions};
+    use quorate::FileLog; use quorate::config::FileLogConfig;
     use storage_file::faulty::{Failure, FaultPlan, Operation};
 
     let journal = journal_of_other_threads();
@@ -282,9 +282,9 @@ async fn storage_warnings_name_their_node() {
     for nth in 1..8 {
         let plan = FaultPlan::default();
         let folder = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
-        let options = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
+        let config = FileLogConfig::default().segment_bytes(1 << 20);
         let node =
-            lone_node("files", Sum(0)).storage(FileLog::open_in(folder, options).unwrap()).start().unwrap();
+            lone_node("files", Sum(0)).storage(FileLog::open_in_with_config(folder, config).unwrap()).start().unwrap();
         node.propose(1).await.unwrap();
         node.take_snapshot().await.unwrap();
         node.propose(1).await.unwrap();
@@ -352,18 +352,17 @@ async fn transport_names_its_node_and_logs_refusal_once() {
 #[cfg(feature = "client")]
 #[tokio::test]
 async fn client_without_leader_logs_reason() {
-    use quorate::config::Timing;
-    use quorate::{Client, ClientListener, ClientOptions, ClientPortOptions};
+    
+    use quorate::Client; use quorate::client::Remote; use quorate::config::{ClientConfig, ClientListenerConfig};
 
     let (journal, _guard) = Journal::of_this_thread();
     let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =
         [10, 50, 100, 200].map(Duration::from_millis);
-    let timing = Timing { heartbeat, election_timeout_min, election_timeout_max };
-    let options = Options { timing, request_deadline, ..Options::default() };
-    let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).options(options).start().unwrap();
-    let port = ClientListener::open("127.0.0.1:0", node, ClientPortOptions::default()).await.unwrap();
-    let patience = ClientOptions { deadline: Duration::from_secs(1), ..ClientOptions::default() };
-    let client: Client<Sum> = Client::remote("sums", [(1_u64, port.local_addr().to_string())], patience);
+    let config = NodeConfig::default().heartbeat(heartbeat).election_timeout_min(election_timeout_min).election_timeout_max(election_timeout_max).request_deadline(request_deadline);
+    let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).config(config).start().unwrap();
+    let port = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
+    let patience = ClientConfig::default().deadline(Duration::from_secs(1));
+    let client: Client<Sum> = Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), patience);
     client.execute(&1).await.unwrap_err();
     let told = journal.told();
     let why =

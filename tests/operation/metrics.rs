@@ -13,7 +13,7 @@ use metrics::{
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use quorate::config::ApplyOn;
 use quorate::local::{LocalNetwork, SharedMemoryLog};
-use quorate::{Host, Options};
+use quorate::{Host, NodeConfig};
 use tests::nodes::{lone_node, three_nodes};
 use tests::selected;
 use tests::{imagined::Imagined, stop, sum::Sum};
@@ -121,7 +121,7 @@ async fn idle_node_refreshes_every_counter() {
     let touches = Touches::default();
     let _recorder = set_default_local_recorder(&touches);
     let node = lone_node("quiet", Sum::default()).clock(Imagined::begin());
-    let node = node.options(Options { apply_on: ApplyOn::Inline, ..Options::default() }).start().unwrap();
+    let node = node.config(NodeConfig::default().apply_on(Some(ApplyOn::Inline))).start().unwrap();
     for _ in 0..MINUTES {
         sleep(Duration::from_secs(61)).await;
         node.read(|_| ()).await.unwrap();

@@ -22,14 +22,14 @@ async fn option_out_of_range_prevents_start() {
     use std::time::Duration;
 
     use quorate::config::{MultiPaxosConfig, RaftConfig};
-    use quorate::{MultiPaxos, Options, Raft};
+    use quorate::{MultiPaxos, NodeConfig, Raft};
 
     use crate::members::refusal;
 
     let moment = Duration::from_nanos(1);
-    let of_raft = |options| refusal::<Raft>(Options::default(), options);
-    let of_paxos = |options| refusal::<MultiPaxos>(Options::default(), options);
-    let never = Options { change_deadline: Duration::ZERO, ..Options::default() };
+    let of_raft = |config| refusal::<Raft>(NodeConfig::default(), config);
+    let of_paxos = |config| refusal::<MultiPaxos>(NodeConfig::default(), config);
+    let never = NodeConfig::default().change_deadline(Duration::ZERO);
     for (option, refused) in [
         ("catch_up_timeout", of_raft(RaftConfig::default().catch_up_timeout(moment))),
         ("catch_up_timeout", of_paxos(MultiPaxosConfig::default().catch_up_timeout(moment))),

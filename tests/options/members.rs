@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use quorate::config::ApplyOn;
+use quorate::config::{ApplyOn, FileLogConfig};
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
-use quorate::{Node, Options};
+use quorate::{FileLog, Node, NodeConfig};
 use storage_file::simulated::SimulatedDisk;
-use storage_file::{FileLog, FileLogConfig};
+
 use testkit::Random;
 use tokio::time::{sleep, timeout};
 
@@ -31,7 +31,7 @@ const CHANGES_MAX: usize = 20;
 const SEGMENT_BYTES: u64 = 16 << 10;
 
 struct Cluster<'a, E: Engine> {
-    options: &'a Options,
+    options: &'a NodeConfig,
     engine: &'a E::Options,
     network: LocalNetwork,
     clock: Imagined,
@@ -45,7 +45,7 @@ struct Cluster<'a, E: Engine> {
 }
 
 impl<'a, E: Engine> Cluster<'a, E> {
-    fn found(options: &'a Options, engine: &'a E::Options) -> Result<Self, String> {
+    fn found(options: &'a NodeConfig, engine: &'a E::Options) -> Result<Self, String> {
         let mut cluster = Self {
             options,
             engine,
@@ -80,7 +80,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
             .clock(self.clock.clone())
             .engine::<E>()
             .engine_options(self.engine.clone())
-            .options(Options { apply_on: ApplyOn::Inline, seed: Some(id), ..self.options.clone() });
+            .config(self.options.clone().apply_on(Some(ApplyOn::Inline)).seed(Some(id)));
         let node = if id > INITIAL_MEMBERS { builder.join().start() } else { builder.start() };
         self.nodes.push(node.map_err(|error| format!("it does not start: {error}"))?);
         Ok(())
@@ -122,7 +122,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
                     words.clear();
                     break;
                 }
-                sleep(self.options.timing.heartbeat * 10).await; // a change in progress continues meanwhile
+                sleep(self.options.heartbeat * 10).await; // a change in progress continues meanwhile
             }
             if !words.is_empty() {
                 return Err(format!("{step} fails: {words}"));
@@ -140,10 +140,10 @@ impl<'a, E: Engine> Cluster<'a, E> {
 
     /// Checks that the idle cluster writes, syncs and sends little.
     async fn rest(&self) -> Result<(), String> {
-        let heartbeat = self.options.timing.heartbeat;
+        let heartbeat = self.options.heartbeat;
         let rest = (heartbeat * 20).max(Duration::from_secs(1));
         // Let the last write settle. Without a leader, members also compare clocks for a while after a start.
-        sleep(rest + self.options.timing.election_timeout_max * 3).await;
+        sleep(rest + self.options.election_timeout_max * 3).await;
         let take_counts = || [&self.writes, &self.frames].map(|count| count.swap(0, Relaxed));
         take_counts();
         let synced = self.syncs();
@@ -165,7 +165,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
 }
 
 /// Checks that a cluster with these options serves writes and membership changes, and is idle afterwards. Returns the first failure.
-async fn tried<E: Engine>(options: &Options, engine: &E::Options) -> Result<(), String> {
+async fn tried<E: Engine>(options: &NodeConfig, engine: &E::Options) -> Result<(), String> {
     let mut cluster = Cluster::<E>::found(options, engine)?;
     cluster.write(WRITES).await?;
     cluster.rest().await?;
@@ -198,7 +198,7 @@ fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
 }
 
 /// Runs [`check_cluster`] in virtual time, and returns a description of the failure, if any.
-fn problem<E: Engine>(what: &str, options: &Options, engine: &E::Options) -> Option<String> {
+fn problem<E: Engine>(what: &str, options: &NodeConfig, engine: &E::Options) -> Option<String> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().start_paused(true).build().expect("a runtime");
     let problem = runtime.block_on(tried::<E>(options, engine)).err()?;
@@ -210,15 +210,15 @@ const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults of other options.
 pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
     let names = names(&mut |choose| {
-        let _ = (Options::default().choose(choose), choose_for::<E>(choose));
+        let _ = (NodeConfig::default().choose(choose), choose_for::<E>(choose));
     });
     assert!(names.len() > 20, "{names:?}");
     let mut problems = Vec::new();
     for name in names {
         for (end, at) in ENDS.into_iter().zip(0..) {
             let mut choose = |option, range| (option == name).then(|| ends(option, &range)[at]);
-            let (options, engine) = (Options::default().choose(&mut choose), choose_for::<E>(&mut choose));
-            if options.check(FRAME_BYTES_MAX).is_ok() {
+            let (options, engine) = (NodeConfig::default().choose(&mut choose), choose_for::<E>(&mut choose));
+            if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
                 problems.extend(problem::<E>(&format!("{name} at its {end}"), &options, &engine));
             }
         }
@@ -233,8 +233,8 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
         let mut random = Random::new(seed);
         let (options, engine) = loop {
             let mut choose = |option, range| random.one_in(4).then(|| drawn(&mut random, option, &range));
-            let (options, engine) = (Options::default().choose(&mut choose), choose_for::<E>(&mut choose));
-            if options.check(FRAME_BYTES_MAX).is_ok() {
+            let (options, engine) = (NodeConfig::default().choose(&mut choose), choose_for::<E>(&mut choose));
+            if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
                 break (options, engine);
             }
         };
@@ -245,7 +245,7 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
 
 /// Returns the error with which a node refuses to start with these options.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
-pub(crate) fn refusal<E: Engine>(options: Options, engine: E::Options) -> String {
+pub(crate) fn refusal<E: Engine>(options: NodeConfig, engine: E::Options) -> String {
     let node = tests::nodes::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);
-    node.options(options).start().map_or_else(|error| error.to_string(), |_| "it starts".to_owned())
+    node.config(options).start().map_or_else(|error| error.to_string(), |_| "it starts".to_owned())
 }

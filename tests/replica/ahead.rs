@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use node::Options;
-use quorate::CompactionPolicy;
+use quorate::NodeConfig;
 use quorate::engine::Engine;
 
 use super::trio::Trio;
@@ -12,8 +11,8 @@ use super::trio::Trio;
 const MOMENT: Duration = Duration::from_millis(60);
 
 /// Starts 3 members, stalls the disk of the leader (node 1 without a leader), and proposes command 2 there. Also returns that node's ID.
-fn stalled<E: Engine>(options: Options) -> (Trio<E>, u64) {
-    let mut trio = Trio::<E>::with_options(0, options);
+fn stalled<E: Engine>(config: NodeConfig) -> (Trio<E>, u64) {
+    let mut trio = Trio::<E>::with_config(0, config);
     trio.decide(1, 1);
     let at = trio.leader_of(1).max(1);
     trio.stall(at);
@@ -22,12 +21,12 @@ fn stalled<E: Engine>(options: Options) -> (Trio<E>, u64) {
     (trio, at)
 }
 
-fn running_ahead() -> Options {
-    Options { apply_ahead_bytes_max: 1 << 20, ..Options::default() }
+fn running_ahead() -> NodeConfig {
+    NodeConfig::default().apply_ahead_bytes_max(1 << 20)
 }
 
 pub(crate) fn apply_by_default_waits_for_local_disk<E: Engine>() {
-    let (mut trio, at) = stalled::<E>(Options::default());
+    let (mut trio, at) = stalled::<E>(NodeConfig::default());
     assert!(!trio.is_answered(2) && !trio.applied(at).contains(&2), "{}", E::NAME);
     trio.stall(0);
     trio.pass(MOMENT);
@@ -49,8 +48,8 @@ pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
 
 /// At each snapshot, [`Trio`] checks that the durable log contains the snapshot's last entry.
 pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
-    let compaction = CompactionPolicy { snapshot_every_entries: 1, ..CompactionPolicy::default() };
-    let (mut trio, at) = stalled::<E>(Options { compaction, ..running_ahead() });
+    
+    let (mut trio, at) = stalled::<E>(running_ahead().snapshot_every_entries(1));
     assert!(trio.is_answered(2), "{}", E::NAME);
     trio.propose(at, 3);
     trio.pass(MOMENT);

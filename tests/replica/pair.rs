@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Action, ApplyWork, Options, OutgoingFrame};
+use node::{Action, ApplyWork, OutgoingFrame};
+use quorate::{NodeConfig, Error, NodeId};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Generation, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::{Role, StoreId};
 use quorate::transport::{Frame, Incarnation};
-use quorate::{Error, NodeId};
 use testkit::protocol::voters;
 
 use crate::stepped::{SteppedReplica, Store};
@@ -32,8 +32,8 @@ pub(crate) fn mark(index: u64) -> SnapshotMark {
 pub(crate) fn member<E: Engine>(id: u64, count: u64, snapshot: Option<SnapshotMark>) -> SteppedReplica<E> {
     let mut store = Store::empty(STORE, false);
     store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
-    let options = (Options::default(), E::Options::default());
-    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), options, Time::ZERO)
+    let (config, engine) = (NodeConfig::default(), E::Options::default());
+    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), config, engine, Time::ZERO)
 }
 
 pub(crate) struct Pair<E: Engine> {
@@ -129,9 +129,8 @@ impl<E: Engine> Pair<E> {
     }
 
     pub(crate) fn restart_follower(&mut self) {
-        let (store, options) = (self.follower.store.clone(), Options::default());
-        let options = (options, E::Options::default());
-        self.follower = SteppedReplica::start(2, Incarnation(2), store, bootstrapped(3), options, Time::ZERO);
+        let store = self.follower.store.clone(); let (config, engine) = (NodeConfig::default(), E::Options::default());
+        self.follower = SteppedReplica::start(2, Incarnation(2), store, bootstrapped(3), config, engine, Time::ZERO);
         self.run(4);
     }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
-use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Options, Outputs, Replica, Start};
-use quorate::NodeId;
+use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup};
+use quorate::{NodeConfig, NodeId};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Entry, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
@@ -66,18 +66,17 @@ impl<E: Engine> SteppedReplica<E> {
         id: u64,
         incarnation: Incarnation,
         mut store: Store,
-        founders: Membership,
-        (options, engine): (Options, E::Options),
+        initial_members: Membership, config: NodeConfig, engine: E::Options,
         now: Time,
     ) -> Self {
         store.log.crash();
         let cluster = ClusterName::new("stepped").unwrap();
         let identity = Identity { cluster, node: NodeId(id), engine: E::NAME, store: store.id, incarnation };
         let (snapshot, state) = store.snapshot.clone().unzip();
-        let start = Start { identity, founders, snapshot, now, seed: now.0 + id, options, engine };
+        let setup = ReplicaSetup { identity, initial_members, snapshot, now, seed: now.0 + id, config, engine, is_hosted: false };
         let (outline, is_substitute) = (store.log.durable().outline().clone(), store.is_substitute);
         let recovered = Recovered { store: store.id, outline, is_substitute, notes: Vec::new() };
-        let (replica, state) = (Replica::recover(start, recovered).unwrap(), state.unwrap_or_default());
+        let (replica, state) = (Replica::new(setup, recovered).unwrap(), state.unwrap_or_default());
         Self { replica, store, state, restored: 0, sending: BTreeMap::new(), receiving: BTreeMap::new() }
     }
 

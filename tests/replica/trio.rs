@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::{Action, AdminRequest, Options, OutgoingFrame};
+use node::{Action, AdminRequest, OutgoingFrame};
+use quorate::{NodeConfig, Error, NodeId};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Time};
 use quorate::machine::LogTime;
 use quorate::runtime::StoreId;
 use quorate::storage::SessionOp;
 use quorate::transport::{Frame, Incarnation, Lane, TransportEvent};
-use quorate::{Error, NodeId};
 use testkit::protocol::voters;
 
 use crate::pair::kind;
@@ -36,8 +36,8 @@ pub(crate) struct Trio<E: Engine> {
     piece_takes: Duration,
     /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender, receiver, frame.
     pieces: Vec<(Time, u64, u64, Frame)>,
-    options: (Options, E::Options),
-    /// The tickets of the acknowledged commands.
+    config: NodeConfig,
+/// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
     /// The number of reads that became ready to execute.
     pub(crate) reads: usize,
@@ -61,15 +61,11 @@ pub(crate) const STEP: Duration = Duration::from_millis(20);
 impl<E: Engine> Trio<E> {
     /// Starts nodes 1, 2 and 3 on new disks. Store IDs start after `store_base`, which distinguishes the disks of different trios.
     pub(crate) fn new(numbered: u128) -> Self {
-        Self::with_options(numbered, Options::default())
+        Self::with_config(numbered, NodeConfig::default())
     }
 
-    pub(crate) fn with_options(numbered: u128, options: Options) -> Self {
-        Self::with_all_options(numbered, (options, E::Options::default()))
-    }
-
-    /// Starts nodes 1, 2 and 3 with a node configuration and an engine configuration.
-    pub(crate) fn with_all_options(numbered: u128, options: (Options, E::Options)) -> Self {
+    /// Starts nodes 1, 2 and 3 on new disks, with this configuration.
+    pub(crate) fn with_config(numbered: u128, config: NodeConfig) -> Self {
         let mut trio = Self {
             members: BTreeMap::new(),
             now: Time::ZERO + STEP,
@@ -81,7 +77,7 @@ impl<E: Engine> Trio<E> {
             suspended: None,
             piece_takes: Duration::ZERO,
             pieces: Vec::new(),
-            options,
+            config,
             answered: BTreeSet::new(),
             reads: 0,
             failed: BTreeMap::new(),
@@ -135,9 +131,9 @@ impl<E: Engine> Trio<E> {
     }
 
     fn start_given(&mut self, id: u64, disk: Store, initial_members: Membership) {
-        let (now, options) = (self.now, self.options.clone());
+        let (now, config, engine) = (self.now, self.config.clone(), E::Options::default());
         self.members
-            .insert(id, SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, options, now));
+            .insert(id, SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, config, engine, now));
     }
 
     pub(crate) fn disk(&self, id: u64) -> &Store {

@@ -14,7 +14,7 @@ use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
-use super::{BRISK, Members, SHORT_SEGMENTS, add, first};
+use super::{BRISK, Members, short_segments, add, first};
 
 /// A list of jobs whose snapshot write blocks until the test opens `gate`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -172,7 +172,7 @@ pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>()
     let network = LocalNetwork::new();
     let start = |id: u64, waiting: &[&str]| {
         let jobs = first::Jobs { waiting: owned(waiting) };
-        let log = FileLog::open_with(dir.path().join(id.to_string()), SHORT_SEGMENTS).unwrap();
+        let log = FileLog::open_with_config(dir.path().join(id.to_string()), short_segments()).unwrap();
         let builder = local_node(&network, "restored", id, &[id], jobs).storage(log).engine::<E>();
         if id == 1 { builder.start() } else { builder.join().start() }.unwrap()
     };

@@ -28,15 +28,16 @@ mod unstated;
 
 use std::time::Duration;
 
-use quorate::config::{RecoveryMode, Timing};
+use quorate::config::Timing;
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
-use quorate::{Error, FileLog, FileLogOptions, Node, Options, StartError, StateMachine};
+use quorate::{Error, FileLog, Node, NodeConfig, StartError, StateMachine};
 use tempfile::TempDir;
 use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
+use crate::harness::ledger::short_segments;
 use self::given_state::{
     initial_state_after_interrupted_snapshot_reaches_new_node,
     initial_state_of_single_member_reaches_new_node, initial_state_of_three_members_reaches_new_node,
@@ -78,8 +79,7 @@ tests::on_every_engine! { on_engine:
     initial_members_with_different_states_do_not_bootstrap,
 }
 
-const SHORT_SEGMENTS: FileLogOptions =
-    FileLogOptions { segment_bytes: 1 << 20, inline: false, confirmed: RecoveryMode::Strict };
+
 
 /// Version 0 of the job queue.
 mod first {
@@ -180,12 +180,12 @@ impl Members {
         machine: S,
         timing: Timing,
     ) -> Result<Node<S>, StartError> {
-        let log = FileLog::open_with(self.dir.path().join(id.to_string()), SHORT_SEGMENTS)?;
-        let options = Options { timing, request_deadline: Duration::from_secs(30), ..Options::default() };
+        let log = FileLog::open_with_config(self.dir.path().join(id.to_string()), short_segments())?;
+        let config = NodeConfig::default().heartbeat(timing.heartbeat).election_timeout_min(timing.election_timeout_min).election_timeout_max(timing.election_timeout_max).request_deadline(Duration::from_secs(30));
         local_node(&self.network, "jobs", id, &[1, 2, 3], machine)
             .storage(log)
             .engine::<E>()
-            .options(options)
+            .config(config)
             .start()
     }
 

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use quorate::local::MemoryLog;
 use quorate::transport::PeerConnection;
-use quorate::{ApplyContext, Error, Node, NodeId, StateMachine, Tcp, TcpOptions, snapshot_with_serde};
+use quorate::{ApplyContext, Error, Node, NodeId, StateMachine, Tcp, snapshot_with_serde};
+use quorate::config::{TcpConfig};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -50,11 +51,11 @@ impl Cluster {
             wires.insert((from, to), wire);
         }
         // Detect a dead peer within 1 s.
-        let options = TcpOptions { silence_max: Duration::from_secs(1), ..TcpOptions::default() };
+        let config = TcpConfig::default().silence_max(Duration::from_secs(1));
         let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
             Node::builder("chaos", id, MEMBERS, Heard::default())
                 .storage(MemoryLog::new())
-                .transport(listener.with_peers(id, &peers[&id]).with_options(options.clone()))
+                .transport(listener.with_peers(id, &peers[&id]).with_config(config.clone()))
                 .engine::<selected::Selected>()
                 .start()
                 .expect("a node starts")
