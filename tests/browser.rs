@@ -28,11 +28,11 @@ pub struct Browser {
 }
 
 /// The longest time for which [`Browser::wait_for`] waits.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn find() -> Option<PathBuf> {
-    let folders: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
-    let mut programs = NAMES.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
+    let directories: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
+    let mut programs = NAMES.iter().flat_map(|name| directories.iter().map(move |directory| directory.join(name)));
     programs.find(|program| program.is_file())
 }
 
@@ -103,7 +103,7 @@ impl Browser {
         let begun = Instant::now();
         while self.value(condition) != true {
             let text = self.value("document.body?.innerText");
-            assert!(begun.elapsed() < PATIENCE, "not true in time: {condition}\n{text}");
+            assert!(begun.elapsed() < TIMEOUT, "not true in time: {condition}\n{text}");
             sleep(Duration::from_millis(50));
         }
     }

@@ -90,7 +90,7 @@ impl Needs {
         match self {
             Self::Leader if !capabilities.leader => Some("it has no leader"),
             Self::LeadershipTransfer if !capabilities.leadership_transfer => {
-                Some("it cannot hand over leadership")
+                Some("it cannot transfer leadership")
             }
             Self::MembershipChange if !capabilities.membership_change => Some("its members are fixed"),
             Self::Nothing | Self::Leader | Self::LeadershipTransfer | Self::MembershipChange => None,
@@ -116,7 +116,7 @@ pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &
     }
     let skipped = format!("{}, {engine}: {test}: ", suite());
     let listed = SKIPS.lines().find_map(|line| line.strip_prefix(&skipped));
-    assert_eq!(lack, listed, "{skipped}tests/skips.txt says otherwise");
+    assert_eq!(lack, listed, "{skipped}tests/skips.txt disagrees; add or remove that line");
     lack.is_none()
 }
 

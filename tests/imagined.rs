@@ -15,29 +15,29 @@ use quorate::transport::{Clock, Timer};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// The limit on clock reads. The busiest tested cluster needs fewer: it has a heartbeat of 1 ms while another option makes it wait.
-const GLANCES_MAX: u64 = 20_000_000;
+const READS_MAX: u64 = 20_000_000;
 
 /// A [`Clock`] that reads the runtime's time. Paused time jumps ahead whenever all tasks are idle.
 #[derive(Clone)]
-pub struct Imagined {
+pub struct VirtualClock {
     begun: Instant,
     /// The number of clock reads. A node reads its clock at least once per poll.
-    glances: Arc<AtomicU64>,
+    reads: Arc<AtomicU64>,
 }
 
-impl Imagined {
+impl VirtualClock {
     /// Creates a clock that starts at `Time::ZERO` now.
     pub fn begin() -> Self {
-        Self { begun: Instant::now(), glances: Arc::default() }
+        Self { begun: Instant::now(), reads: Arc::default() }
     }
 }
 
 struct VirtualTimer(Instant, Option<(Time, Pin<Box<Sleep>>)>);
 
-impl Clock for Imagined {
+impl Clock for VirtualClock {
     fn now(&self) -> Time {
-        let glances = self.glances.fetch_add(1, Relaxed);
-        assert!(glances < GLANCES_MAX, "the cluster never comes to rest");
+        let reads = self.reads.fetch_add(1, Relaxed);
+        assert!(reads < READS_MAX, "the cluster never becomes idle");
         Time::ZERO + self.begun.elapsed()
     }
 
@@ -60,10 +60,10 @@ impl Timer for VirtualTimer {
             self.1 = Some((deadline, Box::pin(sleep_until(at))));
         }
         let Some((_, sleep)) = &mut self.1 else { return Poll::Pending };
-        let rang = sleep.as_mut().poll(cx);
-        if rang.is_ready() {
+        let fired = sleep.as_mut().poll(cx);
+        if fired.is_ready() {
             self.1 = None;
         }
-        rang
+        fired
     }
 }

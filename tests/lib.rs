@@ -4,7 +4,7 @@
 pub mod authority;
 pub mod browser;
 pub mod engines;
-pub mod imagined;
+pub mod virtual_clock;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
 #[cfg(feature = "__engine")]
@@ -25,7 +25,7 @@ use quorate::{Node, StateMachine};
 
 /// Returns the root directory of the workspace.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this folder lies in it")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside the workspace")
 }
 
 /// Runs `test` on a current-thread runtime. Panics after `seconds`.

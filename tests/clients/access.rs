@@ -43,9 +43,9 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
     let refused = reader.execute(&1).await.unwrap_err();
     assert!(refused.to_string().contains("may read, not write"), "{refused}");
 
-    let stranger: Client<Counter> =
+    let unauthenticated: Client<Counter> =
         Client::with_config(Remote::members("counters", member()), config().deadline(Duration::from_secs(1)));
-    let refused = stranger.query(&()).await.unwrap_err();
+    let refused = unauthenticated.query(&()).await.unwrap_err();
     assert!(refused.is_unreachable() && refused.to_string().contains("asks for a secret"), "{refused}");
 }
 
@@ -83,8 +83,8 @@ pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine
     assert!(refused.to_string().contains("secret"), "the next one knows no secret: {refused}");
 
     // By default no client may administer.
-    let stranger = AdminClient::remote("counters", [cluster.address(4).to_string()], None);
-    let refused = stranger.remove(4).await.unwrap_err();
+    let unauthenticated = AdminClient::remote("counters", [cluster.address(4).to_string()], None);
+    let refused = unauthenticated.remove(4).await.unwrap_err();
     assert!(refused.to_string().contains("may write, not administer"), "{refused}");
     let refused = admin(Permission::Write).remove(4).await.unwrap_err();
     assert!(refused.to_string().contains("may write, not administer"), "{refused}");

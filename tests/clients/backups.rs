@@ -87,13 +87,13 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     let refused = operator.restore(&*backup).await.unwrap_err().to_string();
     assert!(refused.contains("this node runs already"), "{refused}");
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let new = NewCluster { name: "texts-2".to_owned(), members: vec![NodeId(1)] };
     let waiting = RestoreListener::open(ANY, &new.name, operators()).await.unwrap();
     let address = waiting.local_addr();
     let operator = admin(address);
     let restoring = waiting.restore(async |backup| {
-        let log = FileLog::open(folder.path())?;
+        let log = FileLog::open(directory.path())?;
         restore_backup::<E, _>("texts", backup, &new, (NodeId(1), log), Text::default()).await
     });
     let sending = async {
@@ -112,7 +112,7 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     let (restored, ()) = join!(restoring, sending);
     TcpListener::bind(address).await.expect("the node may listen there at once");
     assert_eq!(restored.0.len() as u64, LETTERS);
-    let node = lone_node("texts-2", restored).storage(FileLog::open(folder.path()).unwrap());
+    let node = lone_node("texts-2", restored).storage(FileLog::open(directory.path()).unwrap());
     let node = node.engine::<E>().start().unwrap();
     assert_eq!(node.propose(1).await, Ok(LETTERS + 1));
 }

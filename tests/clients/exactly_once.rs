@@ -24,7 +24,7 @@ pub(crate) fn duration() -> Duration {
 }
 
 /// Returns a client configuration whose deadline is longer than the test.
-fn stubborn() -> ClientConfig {
+fn no_deadline() -> ClientConfig {
     ClientConfig::default().deadline(Duration::from_secs(3600))
 }
 
@@ -40,7 +40,7 @@ async fn increment(client: Client<Counter>, end: Arc<AtomicBool>) -> Vec<u64> {
 pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let end = Arc::new(AtomicBool::new(false));
-    let clients = [(); 3].map(|()| cluster.client(stubborn()));
+    let clients = [(); 3].map(|()| cluster.client(no_deadline()));
     // Each client has 4 commands in flight.
     let workers = clients.iter().flat_map(|client| [client; 4]);
     let workers: Vec<_> =
@@ -52,12 +52,12 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
     while begun.elapsed() < duration() {
         let leader = cluster.node(1).status().leader.map_or(1, |leader| leader.0);
         let victim = if chance.below(2) == 0 { leader } else { chance.below(3) + 1 };
-        let pause = Duration::from_millis(300 + chance.below(2500));
+        let fault_duration = Duration::from_millis(300 + chance.below(2500));
         match chance.below(3) {
             0 => cluster.network.isolate(victim),
             1 => {
                 cluster.stop(victim).await;
-                tokio::time::sleep(pause / 2).await;
+                tokio::time::sleep(fault_duration / 2).await;
                 cluster.run::<E>(victim).await;
             }
             _ => {
@@ -66,26 +66,26 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
             }
         }
         faults += 1;
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(fault_duration).await;
         cluster.network.heal();
     }
     end.store(true, Ordering::Relaxed);
-    let (mut told, mut seen) = (0, BTreeSet::new());
+    let (mut acknowledged, mut seen) = (0, BTreeSet::new());
     for worker in workers {
         let values = worker.await.unwrap();
-        told += values.len() as u64;
+        acknowledged += values.len() as u64;
         seen.extend(values);
     }
-    println!("{told} increments through {faults} faults in {:?}", begun.elapsed());
-    assert_eq!(clients[0].query(&()).await, Ok(told), "the counter has the value that was answered");
-    assert_eq!(seen, (1..=told).collect(), "each increment had an answer of its own");
-    assert!(told > 100 && faults > 3, "{told} increments through {faults} faults show nothing");
+    println!("{acknowledged} increments through {faults} faults in {:?}", begun.elapsed());
+    assert_eq!(clients[0].query(&()).await, Ok(acknowledged), "the counter has the value that was answered");
+    assert_eq!(seen, (1..=acknowledged).collect(), "each increment had an answer of its own");
+    assert!(acknowledged > 100 && faults > 3, "{acknowledged} increments through {faults} faults show nothing");
 }
 
 pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    let remote = cluster.client(stubborn());
-    let near = Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), stubborn());
+    let remote = cluster.client(no_deadline());
+    let near = Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), no_deadline());
     for round in 1..=30_u64 {
         let (writer, reader) = if round % 2 == 0 { (&remote, &near) } else { (&near, &remote) };
         assert_eq!(writer.execute(&1).await.unwrap().0, round);
@@ -98,8 +98,8 @@ pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
 
 pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    let forgetful = stubborn().session_idle_max(Duration::from_millis(1));
-    let client = cluster.client(forgetful.clone());
+    let short_sessions = no_deadline().session_idle_max(Duration::from_millis(1));
+    let client = cluster.client(short_sessions.clone());
     for round in 1..=5 {
         assert_eq!(client.execute(&1).await.unwrap().0, round);
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -110,7 +110,7 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
         2 << 20,
         "an answer that is not remembered reaches the client that waits for it"
     );
-    let late = forgetful.deadline(Duration::from_millis(1));
+    let late = short_sessions.deadline(Duration::from_millis(1));
     let client: Client<Counter> = Client::with_config(Remote::members("counters", [(1_u64, "127.0.0.1:1")]), late);
     let refused = client.execute(&1).await.unwrap_err();
     assert!(!refused.may_have_happened(), "{refused}");

@@ -23,7 +23,7 @@ fn hello(cluster: &str) -> Vec<u8> {
 }
 
 /// Connects to member 1 and completes the handshake.
-async fn welcomed(cluster: &Cluster) -> TcpStream {
+async fn connected(cluster: &Cluster) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
     stream.write_all(&hello("counters")).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), 0);
@@ -31,7 +31,7 @@ async fn welcomed(cluster: &Cluster) -> TcpStream {
 }
 
 /// Returns all bytes that the listener sends before it closes the connection.
-async fn last_words(stream: &mut TcpStream) -> Vec<u8> {
+async fn read_until_closed(stream: &mut TcpStream) -> Vec<u8> {
     let mut words = Vec::new();
     // A reset also counts as closed.
     let _ = stream.read_to_end(&mut words).await;
@@ -41,7 +41,7 @@ async fn last_words(stream: &mut TcpStream) -> Vec<u8> {
 pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let address = cluster.address(1);
-    let mut nonsense: Vec<Vec<u8>> = vec![b"GET / HTTP/1.1\r\nHost: here\r\n\r\n".to_vec(), vec![0xff; 4096]];
+    let mut invalid: Vec<Vec<u8>> = vec![b"GET / HTTP/1.1\r\nHost: here\r\n\r\n".to_vec(), vec![0xff; 4096]];
     let frames: [&[u8]; 5] = [
         &[0xff; 64],                                          // a length beyond all limits
         &[9, 0, 0, 0, 1, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 0, 1], // a wrong checksum
@@ -49,16 +49,16 @@ pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>(
         &[1, 0, 0, 0, 0, 0, 0, 0, 7],                         // too short
         &[64, 0, 0, 0, 0, 0, 0, 0], // a header without a body
     ];
-    nonsense.extend(frames.map(|frame| [hello("counters"), frame.to_vec()].concat()));
-    for bytes in nonsense {
+    invalid.extend(frames.map(|frame| [hello("counters"), frame.to_vec()].concat()));
+    for bytes in invalid {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let _ = stream.write_all(&bytes).await;
         let _ = stream.shutdown().await;
-        assert!(last_words(&mut stream).await.len() <= 1, "no more than a welcome");
+        assert!(read_until_closed(&mut stream).await.len() <= 1, "at most the handshake response");
     }
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(&hello("others")).await.unwrap();
-    let refusal = String::from_utf8_lossy(&last_words(&mut stream).await).into_owned();
+    let refusal = String::from_utf8_lossy(&read_until_closed(&mut stream).await).into_owned();
     assert!(refusal.contains("it belongs to the cluster counters, not to others"), "{refusal}");
     assert!(cluster.client(quick()).execute(&1).await.is_ok(), "the port still serves");
 }
@@ -114,7 +114,7 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
     let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
     client.execute(&0).await.unwrap();
 
-    let mut stream = welcomed(&cluster).await;
+    let mut stream = connected(&cluster).await;
     stream.write_all(&in_session(0, SessionOp::Open { idle_max_ms: 60_000 }, &[])).await.unwrap();
     let (_, mut opened) = reply(&mut stream).await;
     opened.advance(8);
@@ -138,7 +138,7 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
         stream.write_all(&request(sequence)).await.unwrap();
         assert_ne!(reply(&mut stream).await.0, DROPPED);
     }
-    assert_eq!(client.query(&()).await, Ok(COMMANDS * LONG), "each was carried out once");
+    assert_eq!(client.query(&()).await, Ok(COMMANDS * LONG), "each command was applied once");
 }
 
 pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
@@ -156,10 +156,10 @@ pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
 pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine>() {
     let few = ClientListenerConfig::default().connections_max(1);
     let cluster = Cluster::start::<E>(few).await;
-    let _first = welcomed(&cluster).await;
+    let _first = connected(&cluster).await;
     let mut second = TcpStream::connect(cluster.address(1)).await.unwrap();
     second.write_all(&hello("counters")).await.unwrap();
-    let refusal = String::from_utf8_lossy(&last_words(&mut second).await).into_owned();
+    let refusal = String::from_utf8_lossy(&read_until_closed(&mut second).await).into_owned();
     assert!(refusal.contains("as many clients as it takes"), "{refusal}");
     assert!(cluster.client(quick()).execute(&1).await.is_ok(), "another member takes the client");
 }
@@ -176,7 +176,7 @@ pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Eng
 /// A failure of the client's machine does not close the connection, so the listener needs keepalive.
 pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    let stream = welcomed(&cluster).await;
+    let stream = connected(&cluster).await;
     #[cfg(target_os = "linux")]
     tokio::time::timeout(
         Duration::from_secs(60),
@@ -206,15 +206,15 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
     let frame_max = Duration::from_secs(3600);
     let config = ClientListenerConfig::default().connections_max(1).frame_max(frame_max);
     let cluster = Cluster::start::<E>(config).await;
-    let mut strangers = Vec::new();
+    let mut unauthenticated = Vec::new();
     for _ in 0..64 {
-        strangers.push(TcpStream::connect(cluster.address(1)).await.unwrap());
+        unauthenticated.push(TcpStream::connect(cluster.address(1)).await.unwrap());
     }
     let member = [(1_u64, cluster.address(1).to_string())];
     let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
     assert_eq!(client.execute(&1).await.unwrap().0, 1);
-    let words = tokio::time::timeout(Duration::from_secs(20), last_words(&mut strangers[0])).await;
-    assert_eq!(words.expect("the oldest makes room"), b"");
+    let words = tokio::time::timeout(Duration::from_secs(20), read_until_closed(&mut unauthenticated[0])).await;
+    assert_eq!(words.expect("the oldest connection is closed"), b"");
 }
 
 pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {

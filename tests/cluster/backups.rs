@@ -202,9 +202,9 @@ impl StateMachine for Names {
 
 /// A state machine with a different command type than [`Ledger`].
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Greetings(Vec<u64>);
+struct StringCommands(Vec<u64>);
 
-impl StateMachine for Greetings {
+impl StateMachine for StringCommands {
     type Command = String;
     type Response = ();
 
@@ -215,9 +215,9 @@ impl StateMachine for Greetings {
 
 /// A state machine with the command type of [`Ledger`], whose `restore` reads nothing.
 #[derive(Default)]
-struct Blind;
+struct IgnoresState;
 
-impl StateMachine for Blind {
+impl StateMachine for IgnoresState {
     type Command = (u64, Vec<u8>);
     type Response = ();
     type Snapshot = SerdeSnapshot<()>;
@@ -250,24 +250,24 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
         error.to_string()
     }
     let mut backup = backup_of::<E>((0..20).map(|count| count << 40)).await;
-    let told = refused::<E, Ledger>("bills", NEW, &backup).await;
-    assert!(told.contains("of cluster ledger, not of bills"), "{told}");
-    let told = refused::<E, Ledger>("ledger", "ledger", &backup).await;
-    assert!(told.contains("needs another name"), "{told}");
-    let told = refused::<E, Greetings>("ledger", NEW, &backup).await;
-    assert!(told.contains("Ledger, not of") && told.contains("Greetings; its commands"), "{told}");
-    let told = refused::<E, Names>("ledger", NEW, &backup).await;
-    assert!(told.contains("Names cannot begin with the state that") && told.contains("Ledger had"), "{told}");
+    let message = refused::<E, Ledger>("bills", NEW, &backup).await;
+    assert!(message.contains("of cluster ledger, not of bills"), "{message}");
+    let message = refused::<E, Ledger>("ledger", "ledger", &backup).await;
+    assert!(message.contains("needs another name"), "{message}");
+    let message = refused::<E, StringCommands>("ledger", NEW, &backup).await;
+    assert!(message.contains("Ledger, not of") && message.contains("StringCommands; its commands"), "{message}");
+    let message = refused::<E, Names>("ledger", NEW, &backup).await;
+    assert!(message.contains("Names cannot begin with the state that") && message.contains("Ledger had"), "{message}");
     let last = backup.len() - 1;
-    let told = refused::<E, Ledger>("ledger", NEW, &backup[..last]).await;
-    assert!(told.contains(&format!("cut off after {last} bytes")), "{told}");
+    let message = refused::<E, Ledger>("ledger", NEW, &backup[..last]).await;
+    assert!(message.contains(&format!("cut off after {last} bytes")), "{message}");
     backup[last - 6] ^= 1;
-    let told = refused::<E, Ledger>("ledger", NEW, &backup).await;
-    assert!(told.contains("damaged between byte"), "{told}");
+    let message = refused::<E, Ledger>("ledger", NEW, &backup).await;
+    assert!(message.contains("damaged between byte"), "{message}");
     backup[last - 6] ^= 1;
     backup.push(0);
-    let told = refused::<E, Blind>("ledger", NEW, &backup).await;
-    assert!(told.contains("something else follows"), "{told}");
+    let message = refused::<E, IgnoresState>("ledger", NEW, &backup).await;
+    assert!(message.contains("something else follows"), "{message}");
     backup.pop();
     let dir = tempfile::tempdir().unwrap();
     restore::<E>(&backup, FileLog::open(dir.path()).unwrap()).await.unwrap();

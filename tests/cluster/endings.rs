@@ -18,71 +18,71 @@ use quorate::{Error, FileLog, Node, NodeId, NodeConfig, Status};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, short_segments, alone, leader, number};
-use crate::parts::{Fuse, Fused, Part};
+use crate::ledger::{Ledger, short_segments, single_node, leader, number};
+use crate::parts::{FaultSwitch, Faulty, FaultPoint};
 
 /// A timeout that suffices even on a loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn log(dir: &Path) -> FileLog {
-    FileLog::open_with_config(dir, short_segments()).expect("the folder is free")
+    FileLog::open_with_config(dir, short_segments()).expect("the directory is unlocked")
 }
 
 /// Starts a node whose log, transport, clock and engine are controlled by `switch`.
-fn fused<E: Engine>(
+fn faulty_node<E: Engine>(
     id: u64, members: &[u64],
     log: impl LogStorage,
     network: &LocalNetwork,
-    fuse: &Fuse,
+    switch: &FaultSwitch,
     config: NodeConfig,
 ) -> Node<Ledger> {
     Node::builder("ledger", id, members.to_vec(), Ledger::default())
         .config(config)
-        .storage(Fused(log, fuse.clone()))
-        .transport(Fused(network.transport(id), fuse.clone()))
-        .clock(Fused(SystemClock::new(), fuse.clone()))
-        .engine::<Fused<E>>()
-        .engine_options(Fused(E::Options::default(), fuse.clone()))
+        .storage(Faulty(log, switch.clone()))
+        .transport(Faulty(network.transport(id), switch.clone()))
+        .clock(Faulty(SystemClock::new(), switch.clone()))
+        .engine::<Faulty<E>>()
+        .engine_options(Faulty(E::Options::default(), switch.clone()))
         .start()
         .unwrap()
 }
 
-fn three_fused<E: Engine>(network: &LocalNetwork, fuses: &[Fuse; 3], config: &NodeConfig) -> [Node<Ledger>; 3] {
+fn three_faulty_nodes<E: Engine>(network: &LocalNetwork, switches: &[FaultSwitch; 3], config: &NodeConfig) -> [Node<Ledger>; 3] {
     [1, 2, 3].map(|id: u64| {
-        fused::<E>(id, &[1, 2, 3], MemoryLog::new(), network, &fuses[id as usize - 1], config.clone())
+        faulty_node::<E>(id, &[1, 2, 3], MemoryLog::new(), network, &switches[id as usize - 1], config.clone())
     })
 }
 
 /// Waits until `node` has stopped, and returns its status.
-pub(crate) async fn end_of(node: &Node<Ledger>) -> Status {
+pub(crate) async fn wait_until_stopped(node: &Node<Ledger>) -> Status {
     let mut status = node.watch();
-    let ended = timeout(PATIENCE, status.wait_for(|status| status.stopped.is_some())).await;
-    ended.expect("it says that it has stopped").unwrap().clone()
+    let ended = timeout(TIMEOUT, status.wait_for(|status| status.stopped.is_some())).await;
+    ended.expect("the node reports that it has stopped").unwrap().clone()
 }
 
-fn assert_ended_by(status: &Status, words: &str) {
+fn assert_stopped_with(status: &Status, words: &str) {
     let stopped = status.stopped.as_deref().unwrap_or_default();
     assert!(stopped.contains(words), "{words}? {stopped}");
-    assert_ne!(status.role, quorate::runtime::Role::Leader, "who has stopped leads nobody");
+    assert_ne!(status.role, quorate::runtime::Role::Leader, "a stopped node is not a leader");
 }
 
 pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
-    let of_the_log = [Part::LogWrite, Part::LogDurable];
-    let others = [Part::Send, Part::TransportEvent, Part::Clock, Part::Timer, Part::Engine];
+    let of_the_log = [FaultPoint::LogWrite, FaultPoint::LogDurable];
+    let others = [FaultPoint::Send, FaultPoint::TransportEvent, FaultPoint::Clock, FaultPoint::Timer, FaultPoint::Engine];
     join_all(of_the_log.into_iter().chain(others).map(async |part| {
-        let (network, fuses) = (LocalNetwork::new(), [(); 3].map(|()| Fuse::default()));
-        let nodes = three_fused::<E>(&network, &fuses, &NodeConfig::default());
+        let (network, switches) = (LocalNetwork::new(), [(); 3].map(|()| FaultSwitch::default()));
+        let nodes = three_faulty_nodes::<E>(&network, &switches, &NodeConfig::default());
         let first = leader(&nodes).await;
-        fuses[first.id().0 as usize - 1].light(part);
+        switches[first.id().0 as usize - 1].arm(part);
         let (write, read) = (first.propose(number(1)), first.read(|_| ()));
-        assert_ended_by(&end_of(&first).await, &format!("{part:?} on purpose"));
-        let _ = timeout(PATIENCE, write).await.expect("the write is answered");
-        if let Err(error) = timeout(PATIENCE, read).await.expect("the read is answered") {
+        assert_stopped_with(&wait_until_stopped(&first).await, &format!("{part:?} on purpose"));
+        let _ = timeout(TIMEOUT, write).await.expect("the write is answered");
+        if let Err(error) = timeout(TIMEOUT, read).await.expect("the read is answered") {
             assert!(error.to_string().contains("on purpose"), "{error}");
         }
         let late = first.propose(number(2)).await.unwrap_err();
         assert!(late.to_string().contains("on purpose"), "{late}");
-        timeout(PATIENCE, first.shutdown()).await.expect("it can be shut down");
+        timeout(TIMEOUT, first.shutdown()).await.expect("it can be shut down");
         // The other nodes keep serving.
         let other = nodes.iter().find(|node| node.id() != first.id()).unwrap();
         while other.propose(number(3)).await.is_err() {}
@@ -92,18 +92,18 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
 
 pub(crate) async fn supervised_task_panic_stops_node_with_cause<E: Engine>() {
     // Without the other members, the write waits.
-    let node = fused::<E>(
+    let node = faulty_node::<E>(
         1, &[1, 2, 3],
         MemoryLog::new(),
         &LocalNetwork::new(),
-        &Fuse::default(),
+        &FaultSwitch::default(),
         NodeConfig::default(),
     );
     node.supervise("a task that ends", async {}).await;
     let write = node.propose(number(1));
-    node.supervise("the janitor", async { panic!("on purpose") }).await;
-    assert_ended_by(&end_of(&node).await, "the janitor panicked: on purpose");
-    timeout(PATIENCE, write).await.expect("the write is answered").unwrap_err();
+    node.supervise("the cleanup task", async { panic!("on purpose") }).await;
+    assert_stopped_with(&wait_until_stopped(&node).await, "the cleanup task panicked: on purpose");
+    timeout(TIMEOUT, write).await.expect("the write is answered").unwrap_err();
 }
 
 /// Returns true if this process has a thread called `name`. Always false without `/proc`.
@@ -117,27 +117,27 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     // The thread is named after the node ID, so the ID must differ from those of concurrent tests.
     let id = 7000 + E::NAME.0.len() as u64;
-    for part in [Part::LogWrite, Part::Timer] {
-        let fuse = Fuse::default();
-        let node = fused::<E>(id, &[id], log(dir.path()), &LocalNetwork::new(), &fuse, NodeConfig::default());
+    for part in [FaultPoint::LogWrite, FaultPoint::Timer] {
+        let switch = FaultSwitch::default();
+        let node = faulty_node::<E>(id, &[id], log(dir.path()), &LocalNetwork::new(), &switch, NodeConfig::default());
         node.propose(number(1)).await.unwrap();
-        fuse.light(part);
+        switch.arm(part);
         drop(node.propose(number(2)));
-        end_of(&node).await;
-        timeout(PATIENCE, node.shutdown()).await.unwrap();
+        wait_until_stopped(&node).await;
+        timeout(TIMEOUT, node.shutdown()).await.unwrap();
         tests::wait_while(|| runs(&format!("apply-{id}"))).await;
     }
     drop(log(dir.path()));
 }
 
 pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
-    let fuse = Fuse::default();
-    let node = fused::<E>(1, &[1], MemoryLog::new(), &LocalNetwork::new(), &fuse, NodeConfig::default());
+    let switch = FaultSwitch::default();
+    let node = faulty_node::<E>(1, &[1], MemoryLog::new(), &LocalNetwork::new(), &switch, NodeConfig::default());
     node.propose(number(1)).await.unwrap();
-    fuse.light(Part::Snapshots);
-    let error = timeout(PATIENCE, node.take_snapshot()).await.expect("it is answered").unwrap_err();
+    switch.arm(FaultPoint::Snapshots);
+    let error = timeout(TIMEOUT, node.take_snapshot()).await.expect("the request completes").unwrap_err();
     assert!(error.to_string().contains("Snapshots on purpose"), "{error}");
-    assert_ended_by(&end_of(&node).await, "Snapshots on purpose");
+    assert_stopped_with(&wait_until_stopped(&node).await, "Snapshots on purpose");
 }
 
 pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>() {
@@ -149,7 +149,7 @@ pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>
         thread::spawn(move || {
             let runtime = current_thread();
             let node = runtime.block_on(async {
-                let node = alone::<E>(on_runtime(log(&path)), &config);
+                let node = single_node::<E>(on_runtime(log(&path)), &config);
                 node.propose(number(1)).await.unwrap();
                 node
             });
@@ -163,8 +163,8 @@ pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>
             let errors = other.block_on(async { [snapshot.await.err(), read.await.err()] });
             let _ = answer.send((node.status(), free, errors));
         });
-        let (status, free, errors) = answered.recv_timeout(PATIENCE).expect("the runtime can be dropped");
-        assert_ended_by(&status, "its runtime is gone");
+        let (status, free, errors) = answered.recv_timeout(TIMEOUT).expect("the runtime can be dropped");
+        assert_stopped_with(&status, "its runtime is gone");
         assert!(free.is_ok(), "{free:?}");
         for error in errors.into_iter().flatten() {
             assert!(matches!(error, Error::Stopped { .. }), "{error:?}");
@@ -177,8 +177,8 @@ fn current_thread() -> Runtime {
 }
 
 /// Wraps `log` so that each snapshot operation awaits a timer of the runtime.
-fn on_runtime<L>(log: L) -> Fused<L> {
-    Fused(log, Fuse::on_runtime())
+fn on_runtime<L>(log: L) -> Faulty<L> {
+    Faulty(log, FaultSwitch::on_runtime())
 }
 
 /// The snapshot storage needs the runtime's only thread, so a node that blocked that thread on the storage would deadlock.
@@ -190,7 +190,7 @@ pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engin
             let config = NodeConfig::default().apply_on(Some(apply_on));
             current_thread().block_on(async {
                 for written in [1, 3] {
-                    let node = alone::<E>(on_runtime(log(dir.path())), &config);
+                    let node = single_node::<E>(on_runtime(log(dir.path())), &config);
                     assert_eq!(node.propose(number(1)).await, Ok(written));
                     node.take_snapshot().await.unwrap();
                     node.propose(number(0)).await.unwrap();
@@ -210,49 +210,49 @@ pub(crate) async fn snapshot_storage_on_single_thread_does_not_deadlock<E: Engin
             let _ = done.send("a new cluster");
         });
         for what in ["a start and a stop", "a start and a stop", "a new cluster"] {
-            assert_eq!(is_done.recv_timeout(PATIENCE), Ok(what));
+            assert_eq!(is_done.recv_timeout(TIMEOUT), Ok(what));
         }
     }
 }
 
 /// A cluster of 3 members with fault switches. Nodes 1 and 2 have compacted their logs. Node 3 is isolated, and needs a snapshot once the
 /// network heals.
-struct Behind {
+struct LaggingCluster {
     network: LocalNetwork,
-    fuses: [Fuse; 3],
+    switches: [FaultSwitch; 3],
     nodes: [Node<Ledger>; 3],
 }
 
 /// The number of values to write, which makes a snapshot longer than 1 chunk.
-const MUCH: usize = 150_000;
+const MANY: usize = 150_000;
 
-impl Behind {
-    async fn start<E: Engine>(fuses: [Fuse; 3], apply_on: ApplyOn) -> Self {
+impl LaggingCluster {
+    async fn start<E: Engine>(switches: [FaultSwitch; 3], apply_on: ApplyOn) -> Self {
         let config = NodeConfig::default().apply_on(Some(apply_on)).keep_bytes(0).keep_bytes_max(0).heartbeat(Duration::from_millis(20)).election_timeout_min(Duration::from_millis(100)).election_timeout_max(Duration::from_millis(300));
         let network = LocalNetwork::new();
-        let nodes = three_fused::<E>(&network, &fuses, &config);
+        let nodes = three_faulty_nodes::<E>(&network, &switches, &config);
         nodes[0].propose(number(1)).await.unwrap();
         network.isolate(3);
         for _ in 0..3 {
-            while nodes[0].propose_batch(vec![number(u64::MAX); MUCH / 3]).await.is_err() {}
+            while nodes[0].propose_batch(vec![number(u64::MAX); MANY / 3]).await.is_err() {}
         }
         for node in &nodes[..2] {
             node.read(|_| ()).await.unwrap();
             node.take_snapshot().await.unwrap();
         }
-        Self { network, fuses, nodes }
+        Self { network, switches, nodes }
     }
 }
 
 pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
-    for (part, members) in [(Part::SnapshotSent, 0..2), (Part::SnapshotReceived, 2..3)] {
-        let Behind { network, fuses, nodes } = Behind::start::<E>(Default::default(), ApplyOn::Thread).await;
-        fuses.iter().for_each(|fuse| fuse.light(part));
+    for (part, members) in [(FaultPoint::SnapshotSent, 0..2), (FaultPoint::SnapshotReceived, 2..3)] {
+        let LaggingCluster { network, switches, nodes } = LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
+        switches.iter().for_each(|switch| switch.arm(part));
         network.heal();
         // Node 1 or node 2 may be the sender.
-        let ends = nodes[members].iter().map(|node| Box::pin(end_of(node)));
+        let ends = nodes[members].iter().map(|node| Box::pin(wait_until_stopped(node)));
         let (status, ..) = select_all(ends).await;
-        assert_ended_by(&status, &format!("its snapshot storage panicked: {part:?} on purpose"));
+        assert_stopped_with(&status, &format!("its snapshot storage panicked: {part:?} on purpose"));
     }
 }
 
@@ -261,32 +261,32 @@ pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engin
     let (done, is_done) = mpsc::channel();
     thread::spawn(move || {
         current_thread().block_on(async {
-            let fuses = [Fuse::default(), Fuse::default(), Fuse::on_runtime()];
-            let Behind { network, nodes, .. } = Behind::start::<E>(fuses, ApplyOn::Inline).await;
+            let switches = [FaultSwitch::default(), FaultSwitch::default(), FaultSwitch::on_runtime()];
+            let LaggingCluster { network, nodes, .. } = LaggingCluster::start::<E>(switches, ApplyOn::Inline).await;
             network.heal();
             let holds = loop {
                 match nodes[2].read(|ledger| ledger.0.len()).await {
-                    Ok(holds) if holds > MUCH => break holds,
+                    Ok(holds) if holds > MANY => break holds,
                     _ => tokio::time::sleep(Duration::from_millis(5)).await,
                 }
             };
             let _ = done.send((holds, nodes[2].status().snapshot));
         });
     });
-    let (holds, snapshot) = is_done.recv_timeout(PATIENCE).expect("it restores what it is sent");
-    assert!(holds > MUCH && snapshot > Index(0), "{holds} numbers, and a snapshot of entry {snapshot}");
+    let (holds, snapshot) = is_done.recv_timeout(TIMEOUT).expect("the node installs the snapshot");
+    assert!(holds > MANY && snapshot > Index(0), "{holds} numbers, and a snapshot of entry {snapshot}");
 }
 
 /// A peer becomes unreachable during a snapshot transfer, and does not return.
 pub(crate) async fn snapshot_without_receivers_is_closed<E: Engine>() {
-    let Behind { network, fuses, nodes: _nodes } =
-        Behind::start::<E>(Default::default(), ApplyOn::Thread).await;
-    fuses[..2].iter().for_each(|fuse| fuse.light(Part::Bulk));
+    let LaggingCluster { network, switches, nodes: _nodes } =
+        LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
+    switches[..2].iter().for_each(|switch| switch.arm(FaultPoint::Bulk));
     network.heal();
-    let open = || fuses.iter().map(|fuse| fuse.open.load(Ordering::SeqCst)).sum::<usize>();
+    let open = || switches.iter().map(|switch| switch.open.load(Ordering::SeqCst)).sum::<usize>();
     let becomes = |wanted: bool| tests::wait_while(move || (open() > 0) != wanted);
-    timeout(PATIENCE, becomes(true)).await.expect("it is sent a snapshot");
+    timeout(TIMEOUT, becomes(true)).await.expect("a snapshot transfer starts");
     network.isolate(3);
-    fuses[..2].iter().for_each(|fuse| fuse.lost.store(3, Ordering::SeqCst));
-    timeout(PATIENCE, becomes(false)).await.expect("no snapshot stays open");
+    switches[..2].iter().for_each(|switch| switch.lost.store(3, Ordering::SeqCst));
+    timeout(TIMEOUT, becomes(false)).await.expect("no snapshot stays open");
 }

@@ -15,8 +15,8 @@ use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
 use quorate::{Error, FileLog, Node, NodeConfig};
 use testkit::simulator::Image;
 
-use crate::endings::end_of;
-use crate::ledger::{FATAL, Ledger, SLOW, alone, in_memory, leader, member, number};
+use crate::endings::wait_until_stopped;
+use crate::ledger::{FATAL, Ledger, SLOW, single_node, in_memory, leader, member, number};
 
 pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
@@ -34,7 +34,7 @@ pub(crate) async fn state_machine_panic_stops_node_with_cause<E: Engine>() {
     let leader = leader(&nodes).await;
     let answer = leader.propose(number(FATAL)).await;
     assert!(matches!(answer, Err(Error::OutcomeUnknown { .. })), "{answer:?}");
-    let stopped = end_of(&leader).await.stopped.unwrap();
+    let stopped = wait_until_stopped(&leader).await.stopped.unwrap();
     assert!(stopped.contains("the state machine panicked"), "{stopped}");
     let after = leader.propose(number(1)).await.unwrap_err();
     assert!(after.to_string().contains("the state machine panicked"), "{after}");
@@ -44,8 +44,8 @@ pub(crate) async fn state_machine_panic_stops_node_with_cause<E: Engine>() {
 pub(crate) async fn failed_node_shutdown_unlocks_directory<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..5 {
-        let log = FileLog::open(dir.path()).expect("the folder is free");
-        let node = alone::<E>(log, &NodeConfig::default());
+        let log = FileLog::open(dir.path()).expect("the directory is unlocked");
+        let node = single_node::<E>(log, &NodeConfig::default());
         if node.propose(number(FATAL)).await.is_err() {
             let _ = node.watch().wait_for(|status| status.stopped.is_some()).await;
         }
@@ -54,9 +54,9 @@ pub(crate) async fn failed_node_shutdown_unlocks_directory<E: Engine>() {
 }
 
 /// A read result that panics when dropped.
-struct Fragile;
+struct PanicsOnDrop;
 
-impl Drop for Fragile {
+impl Drop for PanicsOnDrop {
     fn drop(&mut self) {
         panic!("on purpose");
     }
@@ -64,7 +64,7 @@ impl Drop for Fragile {
 
 pub(crate) async fn read_panic_fails_only_that_read<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
-    drop(nodes[0].read(|_| Fragile));
+    drop(nodes[0].read(|_| PanicsOnDrop));
     nodes[0].propose(number(1)).await.unwrap();
     let answer = nodes[0].read(|ledger| assert!(ledger.0.is_empty(), "on purpose")).await;
     assert!(matches!(answer, Err(Error::Refused { .. })), "{answer:?}");
@@ -73,22 +73,22 @@ pub(crate) async fn read_panic_fails_only_that_read<E: Engine>() {
 
 /// A log in memory whose writes fail or hang on demand.
 #[derive(Clone, Default)]
-struct Fickle {
+struct FlakyLog {
     log: Arc<Mutex<Image>>,
-    mood: Arc<AtomicU8>,
+    mode: Arc<AtomicU8>,
 }
 
 const FAIL: u8 = 1;
 const HANG: u8 = 2;
 
 #[async_trait::async_trait]
-impl SimpleLog for Fickle {
+impl SimpleLog for FlakyLog {
     fn open(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
         Ok(Recovered { outline: self.log.lock().unwrap().outline().clone(), ..Recovered::default() })
     }
 
     async fn write(&self, batch: Batch) -> Result<(), StorageError> {
-        match self.mood.load(Ordering::SeqCst) {
+        match self.mode.load(Ordering::SeqCst) {
             FAIL => {
                 let source = Arc::new(std::io::Error::other("the disk is broken"));
                 Err(StorageError::Io { what: "cannot write to", path: PathBuf::from("log"), source })
@@ -107,8 +107,8 @@ impl SimpleLog for Fickle {
 }
 
 /// Starts 3 nodes on [`FlakyLog`]s. Returns the leader, the leader's log, and the 2 followers.
-async fn fickle<E: Engine>() -> (Node<Ledger>, Fickle, [Node<Ledger>; 2]) {
-    let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| Fickle::default()));
+async fn flaky_cluster<E: Engine>() -> (Node<Ledger>, FlakyLog, [Node<Ledger>; 2]) {
+    let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| FlakyLog::default()));
     let log = |id: u64| logs[id as usize - 1].clone();
     let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &NodeConfig::default()));
     let first = leader(&nodes).await;
@@ -117,10 +117,10 @@ async fn fickle<E: Engine>() -> (Node<Ledger>, Fickle, [Node<Ledger>; 2]) {
 }
 
 pub(crate) async fn log_write_failure_stops_only_that_node<E: Engine>() {
-    let (first, log, [other, _third]) = fickle::<E>().await;
-    log.mood.store(FAIL, Ordering::SeqCst);
+    let (first, log, [other, _third]) = flaky_cluster::<E>().await;
+    log.mode.store(FAIL, Ordering::SeqCst);
     let _ = first.propose(number(1)).await;
-    let stopped = end_of(&first).await.stopped.unwrap();
+    let stopped = wait_until_stopped(&first).await.stopped.unwrap();
     assert!(stopped.contains("the disk is broken"), "{stopped}");
     // Proposals forwarded to the old leader may have an unknown outcome. Later proposals succeed.
     while other.propose(number(2)).await.is_err() {}
@@ -128,18 +128,18 @@ pub(crate) async fn log_write_failure_stops_only_that_node<E: Engine>() {
 }
 
 pub(crate) async fn run_until_returns_on_signal_or_failure<E: Engine>() {
-    let (first, log, [other, _third]) = fickle::<E>().await;
+    let (first, log, [other, _third]) = flaky_cluster::<E>().await;
     other.run_until(ready(())).await.unwrap();
     assert!(other.status().stopped.is_some());
-    log.mood.store(FAIL, Ordering::SeqCst);
+    log.mode.store(FAIL, Ordering::SeqCst);
     drop(first.propose(number(1)));
     let failed = first.run_until(pending::<()>()).await.unwrap_err().to_string();
     assert!(failed.contains("the disk is broken"), "{failed}");
 }
 
 pub(crate) async fn leader_with_hung_disk_steps_down<E: Engine>() {
-    let (first, log, [other, _third]) = fickle::<E>().await;
-    log.mood.store(HANG, Ordering::SeqCst);
+    let (first, log, [other, _third]) = flaky_cluster::<E>().await;
+    log.mode.store(HANG, Ordering::SeqCst);
     // The 2 healthy disks are a quorum, so the write commits although the leader's disk hangs.
     drop(first.propose(number(1)));
     let mut status = first.watch();

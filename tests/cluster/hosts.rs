@@ -33,12 +33,12 @@ fn local_hosts<E: Engine>() -> [Host<E>; 3] {
     IDS.map(|id| local_host(&network, id, HostConfig::default()))
 }
 
-async fn real_hosts<E: Engine>(folder: &Path) -> Vec<Host<E>> {
+async fn real_hosts<E: Engine>(directory: &Path) -> Vec<Host<E>> {
     let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let peers: Vec<_> =
         IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
     let host = |(id, listener): (u64, quorate::transport::TcpListener)| {
-        let logs = SharedFileLog::open(folder.join(id.to_string())).unwrap();
+        let logs = SharedFileLog::open(directory.join(id.to_string())).unwrap();
         let host = Host::builder("shop", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
         host.engine::<E>().group_config(quick()).start().unwrap()
     };
@@ -64,15 +64,15 @@ async fn add(node: &Node<Sum>, add: u64) -> u64 {
 }
 
 pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: Engine>() {
-    let folder = tempfile::tempdir().unwrap();
-    for life in 1..=2 {
-        let hosts = real_hosts::<E>(folder.path()).await;
-        assert!(hosts[0].groups().into_iter().eq((0..12).map(GroupId).filter(|_| life == 2)));
+    let directory = tempfile::tempdir().unwrap();
+    for incarnation in 1..=2 {
+        let hosts = real_hosts::<E>(directory.path()).await;
+        assert!(hosts[0].groups().into_iter().eq((0..12).map(GroupId).filter(|_| incarnation == 2)));
         let groups: Vec<_> = (0..12).map(|number| group(&hosts, number)).collect();
         let visits = (0..).zip(&groups).map(async |(number, members)| {
             assert_eq!(members[0].group(), GroupId(number as u32));
-            assert_eq!(add(&members[number % 3], number as u64).await, life * number as u64);
-            assert_eq!(sum(&members[(number + 1) % 3]).await, life * number as u64);
+            assert_eq!(add(&members[number % 3], number as u64).await, incarnation * number as u64);
+            assert_eq!(sum(&members[(number + 1) % 3]).await, incarnation * number as u64);
             if number % 2 == 0 {
                 members[number % 3].take_snapshot().await.unwrap();
             }
@@ -100,14 +100,14 @@ pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
 
     // A read that the local state can serve does not prevent quiescence.
     add(&groups[0][0], 1).await;
-    let read_until_resting = async {
+    let read_until_quiescent = async {
         while hosts.iter().any(|host| host.resting(1).is_none()) {
             let reads = groups[0].iter().map(|node| node.read_at(ReadLevel::AtLeast(Index(1)), |_| ()));
             try_join_all(reads).await.unwrap();
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), read_until_resting).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), read_until_quiescent).await.unwrap();
 }
 
 pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>() {
@@ -142,17 +142,17 @@ pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: 
 }
 
 pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let start = || {
         let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
         let host =
-            Host::builder("shop", 1).storage(SharedFileLog::open_with_config(folder.path(), config).unwrap());
+            Host::builder("shop", 1).storage(SharedFileLog::open_with_config(directory.path(), config).unwrap());
         host.transport(LocalNetwork::new().transport(1)).engine::<E>().group_config(quick()).start().unwrap()
     };
     let host = start();
     add(&host.group(7, [1], Sum(0)).start().unwrap(), 5).await;
     host.shutdown().await;
-    for file in fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().path()) {
+    for file in fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path()) {
         if file.extension().is_some_and(|it| it == "wal") {
             fs::OpenOptions::new().write(true).open(file).unwrap().write_all(&[7; 1 << 14]).unwrap();
         }
@@ -162,7 +162,7 @@ pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() 
     let node = start().group(7, [1], Sum(0)).start().unwrap();
     let is_refused = || node.status().notes.iter().any(|note| note.contains("was damaged"));
     wait_while(|| !is_refused() && node.status().commit.0 == 0).await;
-    assert!(is_refused(), "it has begun again without its data: {:?}", node.status());
+    assert!(is_refused(), "the group has bootstrapped again without its data: {:?}", node.status());
 }
 
 pub(crate) async fn group_restarts_only_after_stop_or_removal<E: Engine>() {
@@ -235,7 +235,7 @@ pub(crate) async fn groups_share_request_budget_of_host<E: Engine>() {
     assert_eq!(join_all(groups.iter().map(sum)).await, [7, 67, 67, 66]);
     // A group that stops releases its share of the budget.
     let refused: Vec<_> = (0..20).map(|_| groups[0].propose(1)).collect();
-    groups[0].fail("it is told to".to_owned());
+    groups[0].fail("stopped by the test".to_owned());
     join_all(refused).await;
     groups[0].shutdown().await;
     try_join_all((0..7).map(|_| groups[1].try_propose(1)).collect::<Vec<_>>()).await.unwrap();
@@ -258,15 +258,15 @@ pub(crate) async fn host_invalid_call_fails_with_remedy<E: Engine>() {
 }
 
 pub(crate) async fn host_after_last_group_dropped_unlocks_directory<E: Engine>() {
-    let folder = tempfile::tempdir().unwrap();
-    let host = Host::builder("shop", 1).storage(SharedFileLog::open(folder.path()).unwrap()).engine::<E>();
+    let directory = tempfile::tempdir().unwrap();
+    let host = Host::builder("shop", 1).storage(SharedFileLog::open(directory.path()).unwrap()).engine::<E>();
     let host = host.transport(LocalNetwork::new().transport(1)).start().unwrap();
     let node = host.group(0, [1], Sum(0)).start().unwrap();
     drop(host);
     assert_eq!(add(&node, 3).await, 3, "the group keeps its host");
     drop(node);
-    wait_while(|| FileLog::open(folder.path()).is_err()).await;
-    let alone = Node::builder("shop", 1, [1], Sum(0)).storage(FileLog::open(folder.path()).unwrap());
+    wait_while(|| FileLog::open(directory.path()).is_err()).await;
+    let alone = Node::builder("shop", 1, [1], Sum(0)).storage(FileLog::open(directory.path()).unwrap());
     let alone = alone.transport(LocalNetwork::new().transport(1)).engine::<E>().start().unwrap();
-    assert_eq!(sum(&alone).await, 3, "a folder with only group 0 goes back");
+    assert_eq!(sum(&alone).await, 3, "a standalone node can open a directory with only group 0");
 }

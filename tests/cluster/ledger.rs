@@ -66,11 +66,11 @@ pub(crate) fn on_network<E: Engine>(network: &LocalNetwork, config: &NodeConfig)
 }
 
 /// Starts 3 nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have election and request timeouts of 1 hour.
-pub(crate) async fn led_by_the_first<E: Engine>() -> [Node<Ledger>; 3] {
+pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
     let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
-    let patient = NodeConfig::default().election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
+    let slow_elections = NodeConfig::default().election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
     let start = |id, config: &NodeConfig| member::<E, _>(&network, id, MemoryLog::new(), config);
-    let nodes = [start(1, &NodeConfig::default()), start(2, &patient), start(3, &patient)];
+    let nodes = [start(1, &NodeConfig::default()), start(2, &slow_elections), start(3, &slow_elections)];
     assert_eq!(nodes[0].wait_for_leader().await, Ok(NodeId(1)));
     nodes
 }
@@ -105,7 +105,7 @@ pub(crate) fn node_of<E: Engine>(
 }
 
 /// Starts a single-node cluster.
-pub(crate) fn alone<E: Engine>(log: impl LogStorage, config: &NodeConfig) -> Node<Ledger> {
+pub(crate) fn single_node<E: Engine>(log: impl LogStorage, config: &NodeConfig) -> Node<Ledger> {
     node_of::<E>(&[1], 1, log, LocalNetwork::new().transport(1), config)
 }
 

@@ -17,15 +17,15 @@ use crate::ledger::short_segments;
 
 /// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]
-struct Kept {
+struct Durable {
     upto: Index,
     numbers: Vec<u64>,
 }
 
 #[derive(Clone, Default)]
-struct Diary(Arc<Mutex<Kept>>);
+struct Persistent(Arc<Mutex<Durable>>);
 
-impl StateMachine for Diary {
+impl StateMachine for Persistent {
     type Command = u64;
     type Response = u64;
     type Snapshot = SerdeSnapshot<(Index, Vec<u64>)>;
@@ -61,25 +61,25 @@ impl StateMachine for Diary {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         let (upto, numbers) = Self::Snapshot::read_from(from)?;
-        *self.0.lock().unwrap() = Kept { upto, numbers };
+        *self.0.lock().unwrap() = Durable { upto, numbers };
         Ok(())
     }
 }
 
-fn diary<E: Engine>(dir: &Path, machine: Diary) -> Result<Node<Diary>, StartError> {
+fn persistent<E: Engine>(dir: &Path, machine: Persistent) -> Result<Node<Persistent>, StartError> {
     let eager = NodeConfig::default().snapshot_every_entries(7).keep_bytes(0);
     let node = lone_node("diary", machine).storage(FileLog::open(dir)?).engine::<E>();
     node.config(eager).start()
 }
 
 pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>() {
-    let (dir, machine) = (tempfile::tempdir().unwrap(), Diary::default());
+    let (dir, machine) = (tempfile::tempdir().unwrap(), Persistent::default());
     for incarnation in 0..4 {
-        let node = diary::<E>(dir.path(), machine.clone()).unwrap();
+        let node = persistent::<E>(dir.path(), machine.clone()).unwrap();
         for number in incarnation * 10..incarnation * 10 + 10 {
             assert_eq!(node.propose(number).await, Ok(number + 1));
         }
-        let kept = node.read(|diary| diary.0.lock().unwrap().numbers.clone()).await;
+        let kept = node.read(|persistent| persistent.0.lock().unwrap().numbers.clone()).await;
         assert_eq!(kept, Ok((0..incarnation * 10 + 10).collect()));
         let refused = node.propose_in_session(SessionOp::Open { idle_max_ms: 1000 }, Bytes::new()).await;
         assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
@@ -89,19 +89,19 @@ pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>(
 
 pub(crate) async fn persistent_machine_ahead_of_log_fails_to_start<E: Engine>() {
     let (dir, other, machine) =
-        (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Diary::default());
-    let node = diary::<E>(dir.path(), machine.clone()).unwrap();
+        (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Persistent::default());
+    let node = persistent::<E>(dir.path(), machine.clone()).unwrap();
     node.propose(1).await.unwrap();
     node.shutdown().await;
-    let refused = diary::<E>(other.path(), machine).unwrap_err();
+    let refused = persistent::<E>(other.path(), machine).unwrap_err();
     assert!(refused.to_string().contains("but the log ends at 0"), "{refused}");
 }
 
 /// A state machine that cannot restore its own snapshots.
 #[derive(Default)]
-struct Forgetful(u64);
+struct Unrestorable(u64);
 
-impl StateMachine for Forgetful {
+impl StateMachine for Unrestorable {
     type Command = u64;
     type Response = u64;
     type Snapshot = SerdeSnapshot<u64>;
@@ -128,7 +128,7 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let eager = NodeConfig::default().snapshot_every_entries(5).keep_bytes(0);
     for incarnation in 0..2 {
-        let builder = lone_node("forgetful", Forgetful::default());
+        let builder = lone_node("forgetful", Unrestorable::default());
         // Debug builds verify snapshots by default.
         let builder = if cfg!(debug_assertions) { builder } else { builder.verify_snapshots() };
         let log = FileLog::open_with_config(dir.path(), short_segments()).unwrap();
@@ -141,9 +141,9 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
         assert!(refused.to_string().contains("its last field is missing"), "{refused}");
         let Status { snapshot, notes, .. } = node.status();
         assert_eq!(snapshot, Index(0), "its log is whole");
-        let told =
+        let has_warning =
             notes.iter().any(|note| note.contains("the log keeps growing") && note.contains("missing"));
-        assert!(told, "{notes:?}");
+        assert!(has_warning, "{notes:?}");
         node.shutdown().await;
     }
 }

@@ -13,7 +13,7 @@ use quorate::{Error, Node, NodeId, NodeConfig, Status};
 use testkit::protocol::voters;
 use tokio::task::JoinHandle;
 
-use crate::ledger::{Ledger, alone, led_by_the_first, number, refusal};
+use crate::ledger::{Ledger, single_node, led_by_node_1, number, refusal};
 use tests::engines::{Needs, can_take};
 use tests::nodes::local_node;
 
@@ -24,7 +24,7 @@ struct Members {
 }
 
 impl Members {
-    fn found<E: Engine>(ids: &[u64]) -> Self {
+    fn bootstrap<E: Engine>(ids: &[u64]) -> Self {
         let mut members = Self { network: LocalNetwork::new(), nodes: BTreeMap::new() };
         ids.iter().for_each(|id| members.start::<E>(*id, ids, false));
         members
@@ -32,7 +32,7 @@ impl Members {
 
     /// Starts 3 members, and returns them with the leader's ID.
     async fn led<E: Engine>() -> (Self, u64) {
-        let members = Self::found::<E>(&[1, 2, 3]);
+        let members = Self::bootstrap::<E>(&[1, 2, 3]);
         let leader = members.node(1).wait_for_leader().await.unwrap().0;
         (members, leader)
     }
@@ -110,7 +110,7 @@ impl Load {
     }
 
     /// Waits until 10 more writes are acknowledged.
-    async fn goes_on(&self) {
+    async fn wait_for_progress(&self) {
         let before = self.written.load(Ordering::Relaxed);
         tests::wait_while(|| self.written.load(Ordering::Relaxed) < before + 10).await;
     }
@@ -125,7 +125,7 @@ impl Load {
 }
 
 /// Asserts that the ledger contains every acknowledged number, and no number twice.
-async fn holds_all(node: &Node<Ledger>, acknowledged: &[u64]) {
+async fn assert_contains_once(node: &Node<Ledger>, acknowledged: &[u64]) {
     let ledger = node.read(|ledger| ledger.0.clone()).await.unwrap();
     let mut counts = BTreeMap::<u64, usize>::new();
     ledger.iter().for_each(|number| *counts.entry(*number).or_default() += 1);
@@ -136,24 +136,24 @@ async fn holds_all(node: &Node<Ledger>, acknowledged: &[u64]) {
 }
 
 pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>() {
-    let mut members = Members::found::<E>(&[1]);
+    let mut members = Members::bootstrap::<E>(&[1]);
     (2..=5).for_each(|id| members.join::<E>(id));
     let load = Load::on(vec![members.node(1)]);
-    load.goes_on().await;
+    load.wait_for_progress().await;
     for (asked, ids) in [(1, &[1, 2, 3][..]), (3, &[1, 2, 3, 4, 5]), (5, &[1, 3, 5]), (3, &[1])] {
         members.node(asked).change_membership(voters(ids.to_vec())).await.unwrap();
         let now = members.node(1).members().await.unwrap();
         assert_eq!(now.voters(), voters(ids.to_vec()).voters());
-        load.goes_on().await;
+        load.wait_for_progress().await;
     }
     let (acknowledged, _) = load.end().await;
-    holds_all(&members.node(1), &acknowledged).await;
+    assert_contains_once(&members.node(1), &acknowledged).await;
 }
 
 pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>() {
-    let mut members = Members::found::<E>(&[1, 2, 3]);
+    let mut members = Members::bootstrap::<E>(&[1, 2, 3]);
     let load = Load::on(vec![members.node(1), members.node(2), members.node(3)]);
-    load.goes_on().await;
+    load.wait_for_progress().await;
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         members.join::<E>(new);
         let asked = members.node(new - 1);
@@ -161,15 +161,15 @@ pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>()
         asked.promote(new).await.unwrap();
         load.move_to((old + 1..=new).map(|id| members.node(id)).collect());
         asked.remove(old).await.unwrap();
-        load.goes_on().await;
+        load.wait_for_progress().await;
         members.stop(old).await;
-        load.goes_on().await;
+        load.wait_for_progress().await;
     }
     let (acknowledged, longest) = load.end().await;
     assert!(longest < Duration::from_secs(4), "never longer than two election timeouts: {longest:?}");
     let now = members.node(5).members().await.unwrap();
     assert_eq!(now.voters(), voters([4, 5, 6]).voters());
-    holds_all(&members.node(6), &acknowledged).await;
+    assert_contains_once(&members.node(6), &acknowledged).await;
 }
 
 pub(crate) async fn removed_node_causes_no_election<E: Engine>() {
@@ -200,7 +200,7 @@ pub(crate) async fn removed_leader_transfers_leadership<E: Engine>() {
 }
 
 pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
-    let members = Members::found::<E>(&[1, 2, 3]);
+    let members = Members::bootstrap::<E>(&[1, 2, 3]);
     let node = members.node(2);
     node.propose(number(1)).await.unwrap();
     assert!(refusal(node.promote(9).await).contains("no member"));
@@ -237,8 +237,8 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(stays.status().generation, generation, "there was no election");
     stays.propose(number(2)).await.unwrap();
-    let return_of_it = "membership::wiped_node_is_refused_and_rejoins_as_learner, its return";
-    if !can_take::<E>(return_of_it, Needs::MembershipChange) {
+    let rejoin = "membership::wiped_node_is_refused_and_rejoins_as_learner, its return";
+    if !can_take::<E>(rejoin, Needs::MembershipChange) {
         return;
     }
     stays.remove(wiped).await.unwrap();
@@ -250,7 +250,7 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let other = leader % 3 + 2;
     members.stop(if other > 3 { 1 } else { other }).await;
     members.node(wiped).propose(number(3)).await.unwrap();
-    holds_all(&members.node(wiped), &[1, 2, 3]).await;
+    assert_contains_once(&members.node(wiped), &[1, 2, 3]).await;
     assert_eq!(members.node(wiped).status().refused_stores, []);
 }
 
@@ -259,10 +259,10 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     assert_removed_member_fails_requests_at_once::<E>().await;
     let (mut members, leader) = Members::led::<E>().await;
     let (gone, stays) = (members.node(leader % 3 + 1), members.node(leader));
-    let told = async |by_others: Option<bool>| {
+    let wait_for_removal = async |by_others: Option<bool>| {
         let mut status = gone.watch();
         let knows = |status: &Status| {
-            status.removed.is_some_and(|it| by_others.is_none_or(|told| it.told_by.is_some() == told))
+            status.removed.is_some_and(|it| by_others.is_none_or(|expected| it.told_by.is_some() == expected))
         };
         let status = status.wait_for(knows).await.unwrap().clone();
         assert!(status.notes.iter().any(|note| note.contains("was removed")), "{:?}", status.notes);
@@ -272,7 +272,7 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
         assert!(matches!(gone.read(|_| ()).await, Err(Error::NoLeader { removed: Some(_), .. })));
     };
     stays.remove(gone.id()).await.unwrap();
-    told(Some(false)).await;
+    wait_for_removal(Some(false)).await;
     stays.add_learner(gone.id(), "").await.unwrap();
     stays.promote(gone.id()).await.unwrap();
     while gone.propose(number(2)).await.is_err() {}
@@ -282,15 +282,15 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     stays.force_remove(gone.id()).await.unwrap();
     // After a timeout the leader stops replicating to a removed member that is unreachable.
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(gone.status().removed, None, "nobody has told it");
+    assert_eq!(gone.status().removed, None, "the isolated node cannot know of its removal");
     members.network.heal();
     // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the log entry may arrive first.
-    told((E::NAME.0 != "multi-paxos").then_some(true)).await;
+    wait_for_removal((E::NAME.0 != "multi-paxos").then_some(true)).await;
     members.stop(leader).await;
 }
 
 pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
-    let members = Members::found::<E>(&[1]);
+    let members = Members::bootstrap::<E>(&[1]);
     let node = members.node(1);
     node.propose(number(1)).await.unwrap();
     if !E::CAPABILITIES.membership_change {
@@ -320,12 +320,12 @@ pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine
         matches!(ended, Err(Error::OutcomeUnknown { reason }) if reason.contains("check the current members")),
         "{ended:?}"
     );
-    assert_eq!(asks.members().await.unwrap().learners(), [NodeId(4)], "that is how it can be known");
+    assert_eq!(asks.members().await.unwrap().learners(), [NodeId(4)], "the membership shows the outcome");
 }
 
 pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
     let config = NodeConfig::default().command_bytes_max(2_000).entry_bytes_max(2_000);
-    let node = alone::<E>(MemoryLog::new(), &config);
+    let node = single_node::<E>(MemoryLog::new(), &config);
     let address = "a".repeat(Membership::ADDRESS_BYTES_MAX - 3);
     let mut added = 0;
     let refused = loop {
@@ -343,7 +343,7 @@ pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
 
 /// Nodes 2 and 3 have timeouts of 1 hour. So a write at the removed member either fails at once, or waits until the test times out.
 async fn assert_removed_member_fails_requests_at_once<E: Engine>() {
-    let [one, _two, three] = led_by_the_first::<E>().await;
+    let [one, _two, three] = led_by_node_1::<E>().await;
     three.propose(number(0)).await.unwrap();
     one.remove(3).await.unwrap();
     let upto = one.status().commit;

@@ -101,7 +101,7 @@ async fn cluster_after_all_addresses_change_serves_again() {
 }
 
 /// Starts the initial members with these addresses. Returns once each log has all addresses.
-async fn founded<E: Engine>(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
+async fn bootstrapped<E: Engine>(dir: &Path, at: &Addresses) -> Vec<Node<Numbers>> {
     let mut members = Vec::new();
     for id in at.keys() {
         members.push(run::<E>(dir, *id, &[1, 2, 3], Tcp::bind(*id, at).await.unwrap()));
@@ -122,12 +122,12 @@ async fn initial_members_need_no_list_after_their_first_start<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let served = async {
         let first = addresses([1, 2, 3]);
-        let members = founded::<E>(dir.path(), &first).await;
+        let members = bootstrapped::<E>(dir.path(), &first).await;
         let taken = members[0].add_learner(4, first[&2].clone()).await.unwrap_err().to_string();
         assert!(taken.contains("node 2 is found at"), "{taken}");
         stop(members).await;
         let now = addresses([1, 2, 3]);
-        stop(founded::<E>(dir.path(), &now).await).await;
+        stop(bootstrapped::<E>(dir.path(), &now).await).await;
         let mut members = Vec::new();
         for (id, address) in &now {
             let nobody: [(u64, String); 0] = [];

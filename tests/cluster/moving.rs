@@ -74,12 +74,12 @@ async fn change_engine_to_multi_paxos_and_back_keeps_data() {
 
 #[tokio::test]
 async fn auto_engine_on_existing_log_keeps_its_engine() {
-    assert_ne!(DefaultEngine::NAME, Raft::NAME, "else this shows nothing");
+    assert_ne!(DefaultEngine::NAME, Raft::NAME, "the test needs another default engine than Raft");
     let dir = tempfile::tempdir().unwrap();
     write_and_stop(start::<Raft>(dir.path()), 0..10).await;
     let network = LocalNetwork::new();
-    let start = |id: u64, folder: &str| {
-        let log = FileLog::open(dir.path().join(folder)).unwrap();
+    let start = |id: u64, directory: &str| {
+        let log = FileLog::open(dir.path().join(directory)).unwrap();
         local_node(&network, "ledger", id, &[1, 2, 3], Ledger::default())
             .storage(log)
             .engine::<AutoEngine>()

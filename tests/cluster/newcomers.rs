@@ -30,10 +30,10 @@ pub(crate) async fn new_node_with_one_address_discovers_other_members<E: Engine>
     let newcomer = start(newcomer, vec![follower]);
     initial_members[0].add_learner(4, peers[3].1.clone()).await.unwrap();
     initial_members[0].promote(4).await.unwrap();
-    let is_met = |status: &Status| {
+    let is_connected = |status: &Status| {
         let open = status.connections.iter().filter(|peer| peer.reach == ConnectionState::Open && peer.calls);
         open.count() == 3
     };
-    newcomer.watch().wait_for(is_met).await.unwrap();
+    newcomer.watch().wait_for(is_connected).await.unwrap();
     newcomer.propose(number(1)).await.unwrap();
 }

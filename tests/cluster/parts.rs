@@ -25,7 +25,7 @@ use quorate::{NodeId, StartError};
 /// The operation at which a fault is injected. The fault is a panic unless the variant documents another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
-pub(crate) enum Part {
+pub(crate) enum FaultPoint {
     LogWrite = 1,
     LogDurable,
     Send,
@@ -49,7 +49,7 @@ const NEAR_FUTURE: Duration = Duration::from_millis(20);
 
 /// The fault state that a test shares with the [`Faulty`] components of 1 node.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Fuse {
+pub(crate) struct FaultSwitch {
     part: Arc<AtomicU8>,
     /// True if each snapshot operation awaits a timer of the runtime.
     needs_runtime: bool,
@@ -61,8 +61,8 @@ pub(crate) struct Fuse {
     pub(crate) stopped_at: Arc<OnceLock<Time>>,
 }
 
-impl Fuse {
-    pub(crate) fn light(&self, part: Part) {
+impl FaultSwitch {
+    pub(crate) fn arm(&self, part: FaultPoint) {
         self.part.store(part as u8, Ordering::SeqCst);
     }
 
@@ -71,16 +71,16 @@ impl Fuse {
         Self { needs_runtime: true, ..Self::default() }
     }
 
-    fn is_lit(&self, part: Part) -> bool {
+    fn is_armed(&self, part: FaultPoint) -> bool {
         self.part.load(Ordering::SeqCst) == part as u8
     }
 
-    fn reaches(&self, part: Part) {
-        assert!(!self.is_lit(part), "{part:?} on purpose");
+    fn panic_if_armed(&self, part: FaultPoint) {
+        assert!(!self.is_armed(part), "{part:?} on purpose");
     }
 
-    async fn reaches_snapshots(&self) {
-        self.reaches(Part::Snapshots);
+    async fn before_snapshot_operation(&self) {
+        self.panic_if_armed(FaultPoint::Snapshots);
         if self.needs_runtime {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -89,9 +89,9 @@ impl Fuse {
 
 /// A log, transport, clock or engine that is controlled by a [`FaultSwitch`].
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Fused<T>(pub(crate) T, pub(crate) Fuse);
+pub(crate) struct Faulty<T>(pub(crate) T, pub(crate) FaultSwitch);
 
-impl<L: LogStorage> LogStorage for Fused<L> {
+impl<L: LogStorage> LogStorage for Faulty<L> {
     type Reader = L::Reader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
@@ -99,12 +99,12 @@ impl<L: LogStorage> LogStorage for Fused<L> {
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.1.reaches(Part::LogWrite);
+        self.1.panic_if_armed(FaultPoint::LogWrite);
         self.0.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        self.1.reaches(Part::LogDurable);
+        self.1.panic_if_armed(FaultPoint::LogDurable);
         self.0.poll_durable(cx)
     }
 
@@ -117,25 +117,25 @@ impl<L: LogStorage> LogStorage for Fused<L> {
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        Box::new(Fused(self.0.snapshots(), self.1.clone()))
+        Box::new(Faulty(self.0.snapshots(), self.1.clone()))
     }
 }
 
 #[async_trait::async_trait]
-impl SnapshotStorage for Fused<Box<dyn SnapshotStorage>> {
+impl SnapshotStorage for Faulty<Box<dyn SnapshotStorage>> {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.1.reaches_snapshots().await;
-        Ok(Box::new(Fused(self.0.begin(mark).await?, self.1.clone())))
+        self.1.before_snapshot_operation().await;
+        Ok(Box::new(Faulty(self.0.begin(mark).await?, self.1.clone())))
     }
 
     async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.1.reaches(Part::SnapshotReceived);
-        self.1.reaches_snapshots().await;
-        Ok(Box::new(Fused(self.0.receive(delivery).await?, self.1.clone())))
+        self.1.panic_if_armed(FaultPoint::SnapshotReceived);
+        self.1.before_snapshot_operation().await;
+        Ok(Box::new(Faulty(self.0.receive(delivery).await?, self.1.clone())))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        self.1.reaches_snapshots().await;
+        self.1.before_snapshot_operation().await;
         let found = self.0.latest().await?;
         self.1.open.fetch_add(usize::from(found.is_some()), Ordering::SeqCst);
         Ok(found.map(|found| Box::new(Open(found, self.1.clone())) as Box<dyn SnapshotReader>))
@@ -143,23 +143,23 @@ impl SnapshotStorage for Fused<Box<dyn SnapshotStorage>> {
 }
 
 #[async_trait::async_trait]
-impl SnapshotWriter for Fused<Box<dyn SnapshotWriter>> {
+impl SnapshotWriter for Faulty<Box<dyn SnapshotWriter>> {
     fn len(&self) -> u64 {
         self.0.len()
     }
 
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
-        self.1.reaches_snapshots().await;
+        self.1.before_snapshot_operation().await;
         self.0.append(chunk).await
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        self.1.reaches_snapshots().await;
+        self.1.before_snapshot_operation().await;
         self.0.finish().await
     }
 }
 
-struct Open(Box<dyn SnapshotReader>, Fuse);
+struct Open(Box<dyn SnapshotReader>, FaultSwitch);
 
 impl Drop for Open {
     fn drop(&mut self) {
@@ -178,25 +178,25 @@ impl SnapshotReader for Open {
     }
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
-        self.1.reaches(Part::SnapshotSent);
-        self.1.reaches_snapshots().await;
+        self.1.panic_if_armed(FaultPoint::SnapshotSent);
+        self.1.before_snapshot_operation().await;
         self.0.read_at(offset, bytes_max).await
     }
 }
 
-impl<T: Transport> Transport for Fused<T> {
+impl<T: Transport> Transport for Faulty<T> {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         self.0.attach(identity)
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        self.1.reaches(Part::Send);
-        let goes_nowhere = lane == Lane::Bulk && self.1.is_lit(Part::Bulk);
+        self.1.panic_if_armed(FaultPoint::Send);
+        let goes_nowhere = lane == Lane::Bulk && self.1.is_armed(FaultPoint::Bulk);
         if goes_nowhere { Ok(()) } else { self.0.send(to, lane, frame) }
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        self.1.reaches(Part::TransportEvent);
+        self.1.panic_if_armed(FaultPoint::TransportEvent);
         match self.1.lost.swap(0, Ordering::SeqCst) {
             0 => self.0.poll_arrival(cx),
             lost => Poll::Ready(TransportEvent::Unreachable(NodeId(lost))),
@@ -208,9 +208,9 @@ impl<T: Transport> Transport for Fused<T> {
     }
 }
 
-impl Clock for Fused<SystemClock> {
+impl Clock for Faulty<SystemClock> {
     fn now(&self) -> Time {
-        self.1.reaches(Part::Clock);
+        self.1.panic_if_armed(FaultPoint::Clock);
         self.1.stopped_at.get().copied().unwrap_or_else(|| self.0.now())
     }
 
@@ -219,38 +219,38 @@ impl Clock for Fused<SystemClock> {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Fused((self.0.timer(), self.0), self.1.clone()))
+        Box::new(Faulty((self.0.timer(), self.0), self.1.clone()))
     }
 }
 
-impl Timer for Fused<(Box<dyn Timer>, SystemClock)> {
+impl Timer for Faulty<(Box<dyn Timer>, SystemClock)> {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        let Self((timer, clock), fuse) = self;
-        fuse.reaches(Part::Timer);
-        let is_far = fuse.is_lit(Part::FarTimers) && deadline > clock.now() + NEAR_FUTURE;
-        if is_far || fuse.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
+        let Self((timer, clock), switch) = self;
+        switch.panic_if_armed(FaultPoint::Timer);
+        let is_far = switch.is_armed(FaultPoint::FarTimers) && deadline > clock.now() + NEAR_FUTURE;
+        if is_far || switch.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
     }
 }
 
-impl<E: Hash> Hash for Fused<E> {
+impl<E: Hash> Hash for Faulty<E> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.hash(state);
     }
 }
 
-impl<E: Engine> Engine for Fused<E> {
+impl<E: Engine> Engine for Faulty<E> {
     const NAME: EngineName = E::NAME;
     const CAPABILITIES: Capabilities = E::CAPABILITIES;
     type Message = E::Message;
-    type Options = Fused<E::Options>;
+    type Options = Faulty<E::Options>;
 
     fn recover(setup: Setup<Self::Options>, outline: &LogSummary) -> Result<Self, StartError> {
-        let Setup { node, founders, now, seed, timing, flow, options: Fused(options, fuse) } = setup;
-        Ok(Self(E::recover(Setup { node, founders, now, seed, timing, flow, options }, outline)?, fuse))
+        let Setup { node, founders, now, seed, timing, flow, options: Faulty(options, switch) } = setup;
+        Ok(Self(E::recover(Setup { node, founders, now, seed, timing, flow, options }, outline)?, switch))
     }
 
     fn step(&mut self, now: Time, event: Event<'_, E::Message>, effects: &mut Effects<E::Message>) {
-        self.1.reaches(Part::Engine);
+        self.1.panic_if_armed(FaultPoint::Engine);
         self.0.step(now, event, effects);
     }
 

@@ -122,7 +122,7 @@ pub(crate) async fn partitioned_leader_serves_lease_reads<E: Engine>() {
         let leased = timeout(moment, leader.read_at(ReadLevel::Lease, |ledger| ledger.0.len())).await;
         let confirmed = timeout(moment, leader.read(|ledger| ledger.0.len())).await;
         network.heal();
-        assert!(!matches!(confirmed, Ok(Ok(_))), "a quorum was asked, though nobody is reached");
+        assert!(!matches!(confirmed, Ok(Ok(_))), "a linearizable read succeeded without a quorum");
         if let Ok(Ok(seen)) = leased {
             return assert!(seen > 0, "what was written is there");
         }

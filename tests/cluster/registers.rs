@@ -12,17 +12,17 @@ use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
 use quorate::storage::{DiskSpace, Identity, LogStorage, Recovered, StorageError};
 use quorate::transport::SystemClock;
 use quorate::{FileLog, StartError};
-use tests::{imagined::Imagined, watched::Watched};
+use tests::{virtual_clock::VirtualClock, watched::Watched};
 
 async fn start(
     network: &LocalNetwork,
-    folder: &Path,
+    directory: &Path,
     node: u64,
     members: [u64; 3],
 ) -> Result<Registers, StartError> {
-    let keepers = RegistersConfig::new("registers", node, members).deadline(Duration::from_secs(1));
-    let log = FileLog::open(folder.join(node.to_string())).unwrap();
-    Registers::start(keepers, log, network.transport(node), SystemClock::new()).await
+    let config = RegistersConfig::new("registers", node, members).deadline(Duration::from_secs(1));
+    let log = FileLog::open(directory.join(node.to_string())).unwrap();
+    Registers::start(config, log, network.transport(node), SystemClock::new()).await
 }
 
 /// Stops a node, and waits until its task has released the log.
@@ -72,16 +72,16 @@ async fn node_after_disk_loss_recovers_from_peers() {
 }
 
 /// An in-memory log that the test can make full, or make panic.
-struct Told {
+struct ControlledLog {
     log: MemoryLog,
-    does: Arc<AtomicU8>,
+    mode: Arc<AtomicU8>,
 }
 
 const WORKS: u8 = 0;
 const IS_FULL: u8 = 1;
 const PANICS: u8 = 2;
 
-impl LogStorage for Told {
+impl LogStorage for ControlledLog {
     type Reader = MemoryReader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
@@ -89,7 +89,7 @@ impl LogStorage for Told {
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        assert!(self.does.load(Ordering::Relaxed) != PANICS, "the disk has fallen out");
+        assert!(self.mode.load(Ordering::Relaxed) != PANICS, "the disk has fallen out");
         self.log.submit(seq, batch)
     }
 
@@ -98,7 +98,7 @@ impl LogStorage for Told {
     }
 
     fn room(&self) -> DiskSpace {
-        if self.does.load(Ordering::Relaxed) == IS_FULL { DiskSpace::Scarce } else { DiskSpace::Ample }
+        if self.mode.load(Ordering::Relaxed) == IS_FULL { DiskSpace::Scarce } else { DiskSpace::Ample }
     }
 
     fn reader(&self) -> MemoryReader {
@@ -127,11 +127,11 @@ async fn timeout_out_of_range_is_refused_with_name_and_range() {
 async fn the_released_options_have_the_same_defaults_and_checks() {
     use quorate::registers::{Keepers, Timeouts};
 
-    let keepers = Keepers::new("registers", 1, [1]);
-    assert_eq!(keepers.times, Timeouts::default());
-    assert_eq!(RegistersConfig::from(keepers.clone()), RegistersConfig::new("registers", 1, [1]));
-    let times = Timeouts { deadline: Duration::from_nanos(7), ..keepers.times };
-    let refused = refusal(Keepers { times, ..keepers }).await;
+    let released = Keepers::new("registers", 1, [1]);
+    assert_eq!(released.times, Timeouts::default());
+    assert_eq!(RegistersConfig::from(released.clone()), RegistersConfig::new("registers", 1, [1]));
+    let times = Timeouts { deadline: Duration::from_nanos(7), ..released.times };
+    let refused = refusal(Keepers { times, ..released }).await;
     assert!(refused.starts_with("the option deadline is 7ns"), "{refused}");
 }
 
@@ -148,7 +148,7 @@ async fn options_at_range_bounds_serve_and_go_idle() {
     });
     assert!(options.len() >= 4, "{options:?}");
     for (name, value) in options {
-        let (network, clock, done) = (LocalNetwork::new(), Imagined::begin(), Arc::new(AtomicU64::new(0)));
+        let (network, clock, done) = (LocalNetwork::new(), VirtualClock::begin(), Arc::new(AtomicU64::new(0)));
         let mut nodes = Vec::new();
         for id in 1..=3_u64 {
             let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
@@ -172,36 +172,36 @@ async fn options_at_range_bounds_serve_and_go_idle() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(done.swap(0, Ordering::Relaxed) > 0);
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(done.load(Ordering::Relaxed), 0, "writes and frames at rest, with {name} of {value}");
+        assert_eq!(done.load(Ordering::Relaxed), 0, "writes and frames while idle, with {name} of {value}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disk_and_panic_are_reported() {
-    let (network, does) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
-    let mut keepers = Vec::new();
+    let (network, mode) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
+    let mut nodes = Vec::new();
     for id in 1..=3_u64 {
-        let log = Told { log: MemoryLog::new(), does: if id == 1 { does.clone() } else { Arc::default() } };
+        let log = ControlledLog { log: MemoryLog::new(), mode: if id == 1 { mode.clone() } else { Arc::default() } };
         let settings = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
-        keepers
+        nodes
             .push(Registers::start(settings, log, network.transport(id), SystemClock::new()).await.unwrap());
     }
     let put = |value: &'static str| Change::Put(value.into());
-    while keepers[0].change("a", put("1")).await.is_err() {}
+    while nodes[0].change("a", put("1")).await.is_err() {}
 
-    does.store(IS_FULL, Ordering::Relaxed);
-    assert_eq!(keepers[0].change("a", put("2")).await, Err(RegisterError::StorageFull));
+    mode.store(IS_FULL, Ordering::Relaxed);
+    assert_eq!(nodes[0].change("a", put("2")).await, Err(RegisterError::StorageFull));
     let named = Registers::new_change_id().unwrap();
-    let again = keepers[0].retry_change("a", named, put("1")).await;
+    let again = nodes[0].retry_change("a", named, put("1")).await;
     assert_eq!(again, Err(RegisterError::Unknown), "it may have happened the first time");
-    assert_eq!(keepers[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
-    does.store(WORKS, Ordering::Relaxed);
-    assert_eq!(keepers[0].change("a", put("3")).await.unwrap().version, 3);
+    assert_eq!(nodes[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
+    mode.store(WORKS, Ordering::Relaxed);
+    assert_eq!(nodes[0].change("a", put("3")).await.unwrap().version, 3);
 
-    assert_eq!(keepers[0].stopped(), None);
-    does.store(PANICS, Ordering::Relaxed);
-    assert_eq!(keepers[0].change("a", put("4")).await, Err(RegisterError::Stopped));
-    let why = keepers[0].stopped().unwrap();
+    assert_eq!(nodes[0].stopped(), None);
+    mode.store(PANICS, Ordering::Relaxed);
+    assert_eq!(nodes[0].change("a", put("4")).await, Err(RegisterError::Stopped));
+    let why = nodes[0].stopped().unwrap();
     assert_eq!(&*why, "a part of it panicked: the disk has fallen out");
 }
 
@@ -214,16 +214,16 @@ async fn peer_of_other_cluster_is_refused_with_reason() {
 
     let listeners = [Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap()];
     let peers: Vec<_> = (1_u64..).zip(listeners.iter().map(TcpListener::local_addr)).collect();
-    let mut keepers = Vec::new();
+    let mut nodes = Vec::new();
     for ((id, cluster), listener) in [(1_u64, "north"), (2, "south")].into_iter().zip(listeners) {
         let settings = RegistersConfig::new(cluster, id, [1_u64, 2]);
         let transport = listener.with_peers(id, peers.clone());
-        let keeper = Registers::start(settings, MemoryLog::new(), transport, SystemClock::new());
-        keepers.push(keeper.await.unwrap());
+        let node = Registers::start(settings, MemoryLog::new(), transport, SystemClock::new());
+        nodes.push(node.await.unwrap());
     }
-    for keeper in &keepers {
+    for node in &nodes {
         let refusal = loop {
-            if let Some(refusal) = keeper.connections().into_iter().find_map(|peer| peer.refusal) {
+            if let Some(refusal) = node.connections().into_iter().find_map(|peer| peer.refusal) {
                 break refusal;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

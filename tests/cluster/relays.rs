@@ -36,9 +36,9 @@ struct Cluster {
     dir: tempfile::TempDir,
     network: LocalNetwork,
     /// The number of snapshot chunks that each node has sent.
-    pieces: [Arc<AtomicUsize>; 3],
+    chunks: [Arc<AtomicUsize>; 3],
     /// The number of chunks that each node may send before the node `cut` is isolated.
-    pieces_max: [Arc<AtomicUsize>; 3],
+    chunks_max: [Arc<AtomicUsize>; 3],
     /// The ID of the node to isolate; 0 for the sender.
     cut: Arc<AtomicU64>,
     nodes: [Option<Node<Heavy>>; 3],
@@ -56,8 +56,8 @@ impl Cluster {
             keep_bytes,
             dir: tempfile::tempdir().unwrap(),
             network: LocalNetwork::new(),
-            pieces: Default::default(),
-            pieces_max: [(); 3].map(|()| Arc::new(AtomicUsize::new(usize::MAX))),
+            chunks: Default::default(),
+            chunks_max: [(); 3].map(|()| Arc::new(AtomicUsize::new(usize::MAX))),
             cut: Arc::default(),
             nodes: [None, None, None],
         };
@@ -69,10 +69,10 @@ impl Cluster {
         let config = NodeConfig::default().snapshot_every_entries(30).keep_bytes(self.keep_bytes).snapshot_source(SnapshotSource::Follower);
         let at = id as usize - 1;
         let (network, cut) = (self.network.clone(), self.cut.clone());
-        let (pieces, pieces_max) = (self.pieces[at].clone(), self.pieces_max[at].clone());
+        let (chunks, chunks_max) = (self.chunks[at].clone(), self.chunks_max[at].clone());
         let transport = Watched(self.network.transport(id), move |lane: Lane, _: &_| {
             if lane == Lane::Bulk
-                && pieces.fetch_add(1, Ordering::SeqCst) >= pieces_max.load(Ordering::SeqCst)
+                && chunks.fetch_add(1, Ordering::SeqCst) >= chunks_max.load(Ordering::SeqCst)
             {
                 let cut = cut.load(Ordering::SeqCst);
                 network.isolate(NodeId(if cut == 0 { id } else { cut }));
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     fn sent(&self, id: u64) -> usize {
-        self.pieces[id as usize - 1].load(Ordering::SeqCst)
+        self.chunks[id as usize - 1].load(Ordering::SeqCst)
     }
 
     /// Stops a follower and writes until it needs a snapshot. Returns the IDs of the leader, the running follower and the stopped follower.
@@ -145,8 +145,8 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     let (leader, follower, away) = cluster.leave_one_behind().await;
     cluster.start_node::<E>(away);
     assert_eq!(cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await, Ok((101, 5 << 19)));
-    assert!(cluster.sent(follower) >= 3, "the follower sent {} pieces", cluster.sent(follower));
-    assert_eq!(cluster.sent(leader), 0, "the leader sent pieces");
+    assert!(cluster.sent(follower) >= 3, "the follower sent {} chunks", cluster.sent(follower));
+    assert_eq!(cluster.sent(leader), 0, "the leader sent chunks");
     cluster.node(away).propose(1).await.unwrap();
 }
 
@@ -155,7 +155,7 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
 pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     let mut cluster = Cluster::start::<E>();
     let (leader, follower, away) = cluster.leave_one_behind().await;
-    cluster.pieces_max[follower as usize - 1].store(1, Ordering::SeqCst);
+    cluster.chunks_max[follower as usize - 1].store(1, Ordering::SeqCst);
     cluster.start_node::<E>(away);
     let read = async || cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await;
     let seen = loop {
@@ -166,7 +166,7 @@ pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     };
     assert_eq!(seen, (101, 5 << 19));
     assert!(cluster.sent(follower) >= 2, "the follower was cut off while it sent");
-    assert!(cluster.sent(leader) >= 3, "the leader sent {} pieces", cluster.sent(leader));
+    assert!(cluster.sent(leader) >= 3, "the leader sent {} chunks", cluster.sent(leader));
     cluster.network.heal();
     cluster.node(follower).propose(1).await.unwrap();
     assert_eq!(cluster.node(away).read(|heavy| heavy.count).await, Ok(102));
@@ -175,16 +175,16 @@ pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
 /// A node that restarts while it receives a snapshot gets only the remaining chunks.
 pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     /// The number of chunks, out of 11, that arrive before the restart.
-    const PIECES: usize = 8;
+    const CHUNKS: usize = 8;
     let mut cluster = Cluster::start::<E>();
     let (sender, other, away) = cluster.leave_one_behind().await;
     cluster.stop(other).await; // leaves only 1 possible sender
     cluster.cut.store(away, Ordering::SeqCst);
-    cluster.pieces_max[sender as usize - 1].store(PIECES, Ordering::SeqCst);
+    cluster.chunks_max[sender as usize - 1].store(CHUNKS, Ordering::SeqCst);
     cluster.start_node::<E>(away);
-    tests::wait_while(|| cluster.sent(sender) <= PIECES).await;
+    tests::wait_while(|| cluster.sent(sender) <= CHUNKS).await;
     cluster.stop(away).await;
-    cluster.pieces_max[sender as usize - 1].store(usize::MAX, Ordering::SeqCst);
+    cluster.chunks_max[sender as usize - 1].store(usize::MAX, Ordering::SeqCst);
     cluster.network.heal();
     let before = cluster.sent(sender);
     cluster.start_node::<E>(away);
@@ -192,5 +192,5 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     while read().await != Ok((101, 5 << 19)) {}
     // 3 chunks were missing. The first may be requested twice, and a slow machine may resend another.
     let sent = cluster.sent(sender) - before;
-    assert!(sent < PIECES, "{sent} pieces went out to one that had {PIECES}");
+    assert!(sent < CHUNKS, "{sent} chunks were sent to a node that had {CHUNKS}");
 }

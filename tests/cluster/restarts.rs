@@ -54,11 +54,11 @@ pub(crate) async fn log_is_compacted_after_snapshots<E: Engine>() {
     tests::wait_while(|| cluster.node(1).status().snapshot.0 < 300).await;
     cluster.stop_all().await;
     // A restart must read only the entries after the latest snapshots.
-    let folder = cluster.dir.path().join("1");
-    let mut log = FileLog::open(&folder).unwrap();
+    let directory = cluster.dir.path().join("1");
+    let mut log = FileLog::open(&directory).unwrap();
     let recovered = log.attach(&identity::<E>(1)).unwrap();
     assert!(recovered.outline.compacted.0 >= 150, "compacted up to {}", recovered.outline.compacted);
-    let snapshots = std::fs::read_dir(folder.join("snapshots")).unwrap().count();
+    let snapshots = std::fs::read_dir(directory.join("snapshots")).unwrap().count();
     assert!(snapshots <= 2, "{snapshots} snapshot files are left");
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn initial_members_differing_from_log_cause_warning<E: Engine>(
     node.propose(number(1)).await.unwrap();
     node.shutdown().await;
     let node = start(&[1, 2, 3]);
-    assert_eq!(node.propose(number(2)).await, Ok(2), "what the log says counts");
+    assert_eq!(node.propose(number(2)).await, Ok(2), "the membership in the log takes precedence");
     let notes = node.status().notes;
     assert!(notes.iter().any(|note| note.contains("differ from those in the log (1)")), "{notes:?}");
     node.shutdown().await;

@@ -12,17 +12,17 @@ use storage_file::disk::RealFolder;
 use storage_file::faulty::FaultPlan;
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, alone, member, number};
+use crate::ledger::{Ledger, single_node, member, number};
 use tests::stop;
 
 /// Opens a file log whose free disk space `plan` controls.
 fn log_on(plan: &FaultPlan, dir: &Path) -> FileLog {
-    let folder = Arc::new(RealFolder::open(dir).unwrap());
+    let directory = Arc::new(RealFolder::open(dir).unwrap());
     let config = FileLogConfig::default().segment_bytes(64 << 10);
-    FileLog::open_in_with_config(plan.over(folder), config).unwrap()
+    FileLog::open_in_with_config(plan.over(directory), config).unwrap()
 }
 
-async fn until_room(node: &Node<Ledger>, value: u64) {
+async fn write_until_accepted(node: &Node<Ledger>, value: u64) {
     loop {
         match node.propose(number(value)).await {
             Ok(_) => return,
@@ -49,7 +49,7 @@ async fn fill(node: &Node<Ledger>) -> u64 {
 pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let plan = FaultPlan::default();
-    let start = || alone::<E>(log_on(&plan, dir.path()), &NodeConfig::default());
+    let start = || single_node::<E>(log_on(&plan, dir.path()), &NodeConfig::default());
     let node = start();
     node.propose(number(0)).await.unwrap();
     plan.set_room(Some(1 << 20));
@@ -57,7 +57,7 @@ pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     assert!(answered > 100, "{answered}");
     assert_eq!(node.read(|ledger| ledger.0.len()).await.unwrap() as u64, answered + 1, "reads continue");
     plan.set_room(None);
-    until_room(&node, 1_000_000).await;
+    write_until_accepted(&node, 1_000_000).await;
     let written = node.read(|ledger| ledger.0.clone()).await.unwrap();
     node.shutdown().await;
     let node = start();
@@ -90,7 +90,7 @@ impl Trio {
         plan.set_room(Some(1 << 20));
         for count in 0..1000 {
             nodes[leader].propose((count, vec![7; 4000])).await.unwrap();
-            keep_pace(&nodes[roles[1]]).await;
+            wait_for_follower(&nodes[roles[1]]).await;
         }
         Self { nodes, network, plan, roles, _dir: dir }
     }
@@ -98,7 +98,7 @@ impl Trio {
 
 /// Waits until the follower has written all committed entries, or refuses entries. The entries in flight at that time must fit into a
 /// quarter of a segment, which is only a few commands with these small segments.
-async fn keep_pace(follower: &Node<Ledger>) {
+async fn wait_for_follower(follower: &Node<Ledger>) {
     let mut status = follower.watch();
     let refuses = |status: &Status| status.notes.iter().any(|note| note.contains("the reserve included"));
     tokio::select! {
@@ -113,7 +113,7 @@ pub(crate) async fn full_disk_on_follower_does_not_stop_cluster<E: Engine>() {
     let refused = nodes[*full].propose(number(1)).await;
     assert_eq!(refused, Err(Error::StorageFull));
     plan.set_room(None);
-    until_room(&nodes[*full], 2).await;
+    write_until_accepted(&nodes[*full], 2).await;
     assert_eq!(nodes[*full].read(|ledger| ledger.0.len()).await, Ok(1001));
     stop(nodes.clone()).await;
 }
@@ -126,7 +126,7 @@ pub(crate) async fn member_with_full_disk_still_votes<E: Engine>() {
     let elected = status.wait_for(|status| status.leader == Some(NodeId(*third as u64 + 1)));
     timeout(Duration::from_secs(30), elected).await.expect("two of three are a majority").unwrap();
     plan.set_room(None);
-    until_room(&nodes[*full], 2).await;
+    write_until_accepted(&nodes[*full], 2).await;
     assert_eq!(nodes[*third].read(|ledger| ledger.0.len()).await, Ok(1001));
     stop(nodes.clone()).await;
 }

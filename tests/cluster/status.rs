@@ -9,21 +9,21 @@ use tests::nodes::lone_node;
 use tokio::time::timeout;
 
 use crate::ledger::{Ledger, in_memory, leader, number};
-use crate::parts::{Fuse, Fused, Part};
+use crate::parts::{FaultSwitch, Faulty, FaultPoint};
 
 /// A timeout that suffices even on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The status shows the last change even if no heartbeat or other distant timer fires afterwards.
 pub(crate) async fn status_shows_last_change_without_timer<E: Engine>() {
-    let clock = Fused(SystemClock::new(), Fuse::default());
+    let clock = Faulty(SystemClock::new(), FaultSwitch::default());
     let node = lone_node("ledger", Ledger::default()).clock(clock.clone()).engine::<E>().start().unwrap();
     node.propose(number(1)).await.unwrap();
-    clock.1.light(Part::FarTimers);
+    clock.1.arm(FaultPoint::FarTimers);
     for _ in 0..50 {
         let (last, _) = node.propose_indexed(number(1)).await.unwrap();
         let mut status = node.watch();
-        let shown = timeout(PATIENCE, status.wait_for(|status| status.applied >= last)).await;
+        let shown = timeout(TIMEOUT, status.wait_for(|status| status.applied >= last)).await;
         assert!(shown.is_ok(), "{}, though entry {last} is applied", node.status());
     }
 }
@@ -38,7 +38,7 @@ pub(crate) async fn idle_leader_status_shows_all_peers_matched<E: Engine>() {
     for _ in 0..10 {
         leader.propose(number(1)).await.unwrap();
         let mut status = leader.watch();
-        let shown = timeout(PATIENCE, status.wait_for(all_hold_it)).await;
+        let shown = timeout(TIMEOUT, status.wait_for(all_hold_it)).await;
         assert!(shown.is_ok(), "{:?} of {}", leader.status().peers, leader.status().last);
     }
 }

@@ -21,15 +21,15 @@ impl StateMachine for Sink {
 }
 
 pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = lone_node("gathering", Sink).storage(FileLog::open(folder.path()).unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let node = lone_node("gathering", Sink).storage(FileLog::open(directory.path()).unwrap());
     let node = node.engine::<E>().start().unwrap();
     // Writes are not batched if the log syncs before the node polls it, or if a poll is slow. So try repeatedly.
     let mut fewest = usize::MAX;
     for _ in 0..1000 {
         node.propose(Vec::new()).await.unwrap();
         let mut written = Vec::new();
-        for _turn in 0..8 {
+        for _poll in 0..8 {
             written.extend((0..10).map(|_| node.propose_indexed(Vec::new())));
             tokio::task::yield_now().await;
         }

@@ -62,7 +62,7 @@ async fn survivor<E: Engine>(dir: &Path, id: u64) -> UnsafeRecovery<E, FileLog> 
 }
 
 /// Bootstraps a directory `new-ID` for each of `members` from the disk of node 1.
-async fn found<E: Engine>(dir: &Path, members: &[u64]) {
+async fn bootstrap<E: Engine>(dir: &Path, members: &[u64]) {
     let survivor = survivor::<E>(dir, 1).await;
     let members: Vec<NodeId> = members.iter().copied().map(NodeId).collect();
     for node in &members {
@@ -76,7 +76,7 @@ pub(crate) async fn cluster_bootstrapped_from_survivor_keeps_its_data<E: Engine>
     let dir = tempfile::tempdir().unwrap();
     let written = write_and_stop::<E>(dir.path(), 0..50).await;
     assert_eq!(written, (0..50).collect::<Vec<_>>());
-    found::<E>(dir.path(), &[1, 2, 3]).await;
+    bootstrap::<E>(dir.path(), &[1, 2, 3]).await;
     let network = LocalNetwork::new();
     let again = |network: &LocalNetwork| {
         [1, 2, 3].map(|id| start::<E>(network, NEW, id, &[1, 2, 3], log(dir.path(), &format!("new-{id}"))))
@@ -100,7 +100,7 @@ async fn all_hold_and_stop(nodes: [Node<Ledger>; 3], upto: u64) {
 pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     write_and_stop::<E>(dir.path(), 0..30).await;
-    found::<E>(dir.path(), &[1]).await;
+    bootstrap::<E>(dir.path(), &[1]).await;
     let network = LocalNetwork::new();
     let one = start::<E>(&network, NEW, 1, &[1], log(dir.path(), "new-1"));
     assert_eq!(one.propose(number(30)).await, Ok(31));
@@ -121,7 +121,7 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
         one.propose(number(count)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(one.members().await.unwrap().voters(), [1, 4, 5].map(NodeId), "nobody disturbs it");
+    assert_eq!(one.members().await.unwrap().voters(), [1, 4, 5].map(NodeId), "the old members do not affect the new cluster");
     let refused = |node: &Node<Ledger>| {
         node.status().notes.iter().any(|note| note.contains("of cluster") && note.contains(NEW))
     };
@@ -145,29 +145,29 @@ pub(crate) async fn survivor_with_longer_log_compares_greater<E: Engine>() {
     let (first, third) = (survivor::<E>(dir.path(), 1).await, survivor::<E>(dir.path(), 3).await);
     assert!(first.compare(&third).is_gt() && third.compare(&first).is_lt());
     assert!(first.last() > third.last());
-    let said = third.to_string();
+    let summary = third.to_string();
     let store = third.store().to_string();
     for expected in ["node 3 of cluster ledger", &store, "is lost, and it is unknown", "must never run again"]
     {
-        assert!(said.contains(expected), "{said}");
+        assert!(summary.contains(expected), "{summary}");
     }
     // The caller must accept the data loss by passing the `StoreId` of this disk.
     let new = NewCluster { name: NEW.to_owned(), members: vec![NodeId(3)] };
     let to = || (NodeId(3), log(dir.path(), "new-3"));
-    let told = |error: Result<Ledger, quorate::StartError>| error.err().unwrap().to_string();
+    let message = |error: Result<Ledger, quorate::StartError>| error.err().unwrap().to_string();
     for not_its in [StoreId::default(), first.store()] {
-        let refused = told(third.unsafe_bootstrap(&new, to(), not_its, Ledger::default()).await);
+        let refused = message(third.unsafe_bootstrap(&new, to(), not_its, Ledger::default()).await);
         assert!(refused.contains("not accepted for its disk") && refused.contains(&store), "{refused}");
     }
     let same = NewCluster { name: OLD.to_owned(), ..new.clone() };
-    let refused = told(third.unsafe_bootstrap(&same, to(), third.store(), Ledger::default()).await);
+    let refused = message(third.unsafe_bootstrap(&same, to(), third.store(), Ledger::default()).await);
     assert!(refused.contains("needs another name"), "{refused}");
-    let stranger = NewCluster { members: vec![NodeId(1)], ..new.clone() };
-    let refused = told(third.unsafe_bootstrap(&stranger, to(), third.store(), Ledger::default()).await);
+    let non_member = NewCluster { members: vec![NodeId(1)], ..new.clone() };
+    let refused = message(third.unsafe_bootstrap(&non_member, to(), third.store(), Ledger::default()).await);
     assert!(refused.contains("not among the members"), "{refused}");
     assert!(!dir.path().join("new-3/IDENTITY").exists(), "nothing was begun");
     let ledger = third.unsafe_bootstrap(&new, to(), third.store(), Ledger::default()).await.unwrap();
     assert!(ledger.0.starts_with(&(0..30).collect::<Vec<_>>()), "{:?}", ledger.0);
-    let refused = told(third.unsafe_bootstrap(&new, to(), third.store(), Ledger::default()).await);
+    let refused = message(third.unsafe_bootstrap(&new, to(), third.store(), Ledger::default()).await);
     assert!(refused.contains("not empty"), "{refused}");
 }

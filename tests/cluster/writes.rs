@@ -15,7 +15,7 @@ use quorate::config::{TcpConfig};
 use tests::nodes::local_node;
 
 use crate::ledger::{Ledger, in_memory, leader, member, number};
-use crate::parts::{Fuse, Fused};
+use crate::parts::{FaultSwitch, Faulty};
 
 /// The frame size limit applies to the frames that a member sends, not to those that it receives.
 pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Engine>() {
@@ -210,17 +210,17 @@ pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engi
     // The other members do not run.
     let node = member::<E, _>(&LocalNetwork::new(), 1, MemoryLog::new(), &small);
     drop(within);
-    let under_way = node.propose((0, vec![0; 3990]));
+    let in_flight = node.propose((0, vec![0; 3990]));
     let waiting = [(); 2].map(|()| node.propose(number(1)));
     runtime.shutdown_background();
-    assert!(under_way.await.is_err());
+    assert!(in_flight.await.is_err());
     for answer in join_all(waiting).await {
         assert!(matches!(answer, Err(Error::Stopped { .. })), "{answer:?}");
     }
 }
 
 pub(crate) async fn last_write_is_applied_everywhere_without_heartbeat<E: Engine>() {
-    let (network, clock) = (LocalNetwork::new(), Fused(SystemClock::new(), Fuse::default()));
+    let (network, clock) = (LocalNetwork::new(), Faulty(SystemClock::new(), FaultSwitch::default()));
     let nodes = [1, 2, 3].map(|id| {
         let node = local_node(&network, "standstill", id, &[1, 2, 3], Ledger::default());
         node.clock(clock.clone()).engine::<E>().start().unwrap()

@@ -25,7 +25,7 @@ fn commands() -> Vec<u64> {
 }
 
 #[test]
-fn a_sum() {
+fn sum_conforms() {
     conformance::state_machine(Sum::default, commands);
 }
 
@@ -65,12 +65,12 @@ fn flawed_state_machines_are_rejected_with_promise() {
     let promises = ["1 (Deterministic)", "2 (Total)", "3 (Restorable)"];
     for (how, promise) in (1..).zip(promises) {
         let make = || Wrong { how, ..Wrong::default() };
-        let told = match how {
+        let message = match how {
             2 => conformance::state_machine::total(&make, &commands),
             _ => conformance::state_machine::all(make, commands),
         };
-        let told = told.expect_err("it is broken").to_string();
-        assert!(told.starts_with(&format!("StateMachine promise {promise}")), "{told}");
+        let message = message.expect_err("it is broken").to_string();
+        assert!(message.starts_with(&format!("StateMachine promise {promise}")), "{message}");
     }
 }
 

@@ -11,16 +11,16 @@ use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStorage, StorageError};
 
-use crate::broken::snapshots::{Shelf, ShelfFlaw};
+use crate::broken::snapshots::{StoredSnapshots, SnapshotFlaw};
 
 /// A deliberate bug in a [`ReopenableLog`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Flaw {
     None,
     /// Any node can attach the log.
-    TakesAnyone,
+    AcceptsAnyOwner,
     /// Each attach returns a new store ID.
-    DrawsStoreAgain,
+    ChangesStoreId,
     /// Swaps 2 batches in flight.
     SwapsBatches,
     /// Reports a write as durable that was never submitted.
@@ -42,9 +42,9 @@ pub(crate) enum Flaw {
     /// A read returns nothing if the first entry exceeds `bytes_max`.
     ReadsNothing,
     /// Reports a write as durable although the power has failed.
-    SpeaksTooSoon,
+    AcknowledgesEarly,
     /// Accepts writes after a failure.
-    GoesOn,
+    ContinuesAfterFailure,
 }
 
 /// The state that outlives a [`ReopenableLog`].
@@ -55,7 +55,7 @@ pub(crate) struct Disk {
     batches: Vec<Batch>,
     /// The number of operations until the power fails.
     pub(crate) power: Option<u64>,
-    pub(crate) shelf: Shelf,
+    pub(crate) stored_snapshots: StoredSnapshots,
     /// The compacted entries that [`Flaw::Resurrects`] has restored.
     resurrected: Vec<Entry>,
 }
@@ -81,22 +81,22 @@ pub(crate) fn lock(disk: &SharedDisk) -> MutexGuard<'_, Disk> {
 }
 
 /// A log on a [`SharedDisk`].
-pub(crate) struct KeptLog {
+pub(crate) struct ReopenableLog {
     disk: SharedDisk,
     memory: MemoryLog,
     flaw: Flaw,
-    shelf_flaw: ShelfFlaw,
+    snapshot_flaw: SnapshotFlaw,
     waiting: Vec<Batch>,
     newest: WriteSeq,
     compacted: Index,
     failed: bool,
 }
 
-impl KeptLog {
-    pub(crate) fn on(disk: &SharedDisk, flaw: Flaw, shelf_flaw: ShelfFlaw) -> Self {
+impl ReopenableLog {
+    pub(crate) fn on(disk: &SharedDisk, flaw: Flaw, snapshot_flaw: SnapshotFlaw) -> Self {
         let (disk, memory) = (disk.clone(), MemoryLog::new());
         let (newest, compacted) = (WriteSeq(0), Index::ZERO);
-        Self { disk, memory, flaw, shelf_flaw, waiting: Vec::new(), newest, compacted, failed: false }
+        Self { disk, memory, flaw, snapshot_flaw, waiting: Vec::new(), newest, compacted, failed: false }
     }
 
     /// Returns `batch` as modified by the log's flaw.
@@ -138,8 +138,8 @@ impl KeptLog {
             let batch = self.flawed(batch);
             self.memory.submit(WriteSeq(1), batch.clone())?;
             let mut disk = lock(&self.disk);
-            if !disk.operate() && self.flaw != Flaw::SpeaksTooSoon {
-                self.failed = self.flaw != Flaw::GoesOn;
+            if !disk.operate() && self.flaw != Flaw::AcknowledgesEarly {
+                self.failed = self.flaw != Flaw::ContinuesAfterFailure;
                 return Err(StorageError::Poisoned);
             }
             if disk.power != Some(0) {
@@ -150,8 +150,8 @@ impl KeptLog {
     }
 }
 
-impl LogStorage for KeptLog {
-    type Reader = KeptReader;
+impl LogStorage for ReopenableLog {
+    type Reader = ReopenableReader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let mut disk = lock(&self.disk);
@@ -159,11 +159,11 @@ impl LogStorage for KeptLog {
         let same = owner.cluster == identity.cluster
             && owner.node == identity.node
             && owner.engine == identity.engine;
-        if !same && self.flaw != Flaw::TakesAnyone {
+        if !same && self.flaw != Flaw::AcceptsAnyOwner {
             return Err(StorageError::Unsupported { what: "this log is another's" });
         }
         disk.stores += 1;
-        let number = if self.flaw == Flaw::DrawsStoreAgain { disk.stores } else { 1 };
+        let number = if self.flaw == Flaw::ChangesStoreId { disk.stores } else { 1 };
         let batches = disk.batches.clone();
         drop(disk);
         for batch in batches {
@@ -217,25 +217,25 @@ impl LogStorage for KeptLog {
         Poll::Ready(written.map(|()| WriteSeq(self.newest.0 + beyond)))
     }
 
-    fn reader(&self) -> KeptReader {
-        KeptReader { disk: self.disk.clone(), memory: self.memory.reader(), flaw: self.flaw }
+    fn reader(&self) -> ReopenableReader {
+        ReopenableReader { disk: self.disk.clone(), memory: self.memory.reader(), flaw: self.flaw }
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        Shelf::open(&self.disk, self.shelf_flaw)
+        StoredSnapshots::open(&self.disk, self.snapshot_flaw)
     }
 }
 
 /// The reader of a [`ReopenableLog`].
 #[derive(Clone)]
-pub(crate) struct KeptReader {
+pub(crate) struct ReopenableReader {
     disk: SharedDisk,
     memory: MemoryReader,
     flaw: Flaw,
 }
 
 #[async_trait]
-impl LogReader for KeptReader {
+impl LogReader for ReopenableReader {
     async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
         let unlimited = self.flaw == Flaw::ReadsTooMuch;
         let mut entries = lock(&self.disk).resurrected.clone();
@@ -254,7 +254,7 @@ impl LogReader for KeptReader {
 fn log_without_flaw_conforms() {
     let fresh = || {
         let disk = SharedDisk::default();
-        move || KeptLog::on(&disk, Flaw::None, ShelfFlaw::None)
+        move || ReopenableLog::on(&disk, Flaw::None, SnapshotFlaw::None)
     };
     assert_eq!(testkit::conformance::log_storage::all(fresh), Ok(()));
     assert_eq!(testkit::conformance::snapshot_storage::all(fresh), Ok(()));

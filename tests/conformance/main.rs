@@ -2,7 +2,7 @@
 
 mod broken;
 mod engines_and_machines;
-mod kept_log;
+mod reopenable_log;
 
 use quorate::client::Secret;
 use quorate::local::{LocalNetwork, MemoryLog};
@@ -14,20 +14,20 @@ use testkit::conformance;
 /// A small segment size, so that a short test spans many segments.
 const SEGMENT_BYTES: u64 = 16 << 10;
 
-fn in_a_folder() -> impl FnMut() -> FileLog {
-    let folder = tempfile::tempdir().expect("a folder");
+fn in_a_directory() -> impl FnMut() -> FileLog {
+    let directory = tempfile::tempdir().expect("a directory");
     let config = FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(false);
-    move || FileLog::open_with_config(folder.path().join("log"), config).expect("it was closed")
+    move || FileLog::open_with_config(directory.path().join("log"), config).expect("it was closed")
 }
 
 #[test]
 fn file_log() {
-    conformance::log_storage(in_a_folder);
+    conformance::log_storage(in_a_directory);
 }
 
 #[test]
 fn file_snapshots() {
-    conformance::snapshot_storage(in_a_folder);
+    conformance::snapshot_storage(in_a_directory);
 }
 
 #[test]

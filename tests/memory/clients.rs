@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
+    SERIAL, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
 };
 
 const KIB: usize = 1 << 10;
@@ -34,7 +34,7 @@ const REQUEST_BYTES: usize = 256 * KIB;
 const ANSWER_BYTES: usize = MIB;
 /// The allowance per connection outside the budgets: the start of its next request, and the tasks of its requests in flight.
 const CONNECTION_BYTES: usize = 128 * KIB;
-const MAY_BYTES: usize = BUDGETS_BYTES + CONSTANT_BYTES + 2 * PORT_BYTES + CLIENTS * CONNECTION_BYTES;
+const LIMIT_BYTES: usize = BUDGETS_BYTES + CONSTANT_BYTES + 2 * PORT_BYTES + CLIENTS * CONNECTION_BYTES;
 /// A number of queries whose responses together far exceed the memory limit.
 const QUERIES: usize = 128;
 const NEVER: Duration = Duration::from_secs(3600);
@@ -91,7 +91,7 @@ struct Member<S: Queryable = Weight> {
 
 impl<S: Queryable + Default> Member<S> {
     /// Starts the node. The listener disconnects an idle or stalled client after `client_timeout`.
-    async fn start<E: Engine>(members: u64, patience: Duration) -> Self {
+    async fn start<E: Engine>(members: u64, client_timeout: Duration) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let log = FileLog::open_with_config(dir.path(), FileLogConfig::default().segment_bytes(MIB as u64));
         let node = Node::builder("weights", 1, 1..=members, S::default())
@@ -101,7 +101,7 @@ impl<S: Queryable + Default> Member<S> {
             .config(config().request_deadline(NEVER));
         let node = node.start().unwrap();
         let port = ClientListenerConfig::default().bytes_max(PORT_BYTES).answers_bytes_max(PORT_BYTES);
-        let port = port.idle_max(patience).frame_max(patience).open("127.0.0.1:0", node.clone());
+        let port = port.idle_max(client_timeout).frame_max(client_timeout).open("127.0.0.1:0", node.clone());
         ANSWERED.store(0, Relaxed);
         Self { port: port.await.unwrap(), node, _dir: dir }
     }
@@ -179,7 +179,7 @@ async fn until_all_is_given_back(before: usize) {
 }
 
 async fn requests_without_majority_stay_within_budget<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let member = <Member>::start::<E>(3, NEVER).await;
     let (requests, sent) = (query(REQUEST_BYTES), AtomicUsize::new(0));
     let before = held_bytes();
@@ -191,12 +191,12 @@ async fn requests_without_majority_stay_within_budget<E: Engine>() {
         }
     };
     let most = flood(member.port.local_addr(), &requests, &sent, nothing_more_is_taken).await;
-    assert_within("requests without a majority", most.saturating_sub(before), MAY_BYTES);
+    assert_within("requests without a majority", most.saturating_sub(before), LIMIT_BYTES);
     member.node.shutdown().await;
 }
 
 async fn unread_responses_stay_within_budget<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let member = <Member>::start::<E>(1, NEVER).await;
     write(&member.node, 1).await;
     let large = [command(&member.node, REQUEST_BYTES).await, query(REQUEST_BYTES)].concat();
@@ -207,7 +207,7 @@ async fn unread_responses_stay_within_budget<E: Engine>() {
         ANSWERED.store(0, Relaxed);
         let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "{what} hang") };
         let most = flood(member.port.local_addr(), requests, &AtomicUsize::new(0), enough).await;
-        assert_within(&format!("{what}, and unread answers"), most.saturating_sub(before), MAY_BYTES);
+        assert_within(&format!("{what}, and unread answers"), most.saturating_sub(before), LIMIT_BYTES);
     }
     assert_eq!(member.node.read(|weight| weight.0 > REQUEST_BYTES).await, Ok(true));
     member.serves_a_new_client().await;
@@ -215,13 +215,13 @@ async fn unread_responses_stay_within_budget<E: Engine>() {
 }
 
 async fn large_responses_of_one_entry_stay_within_budget<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let member = Member::<Verbose>::start::<E>(1, NEVER).await;
     let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1))).await.concat();
     let before = held_bytes();
     let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "the commands hang") };
     let most = flood(member.port.local_addr(), &commands, &AtomicUsize::new(0), enough).await;
-    assert_within("large answers to commands", most.saturating_sub(before), MAY_BYTES);
+    assert_within("large answers to commands", most.saturating_sub(before), LIMIT_BYTES);
     member.node.shutdown().await;
 }
 
@@ -231,10 +231,10 @@ async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
     let unread = [HELLO, &query(1).repeat(QUERIES / CLIENTS)].concat();
     let mut clients = Vec::new();
     while ANSWERED.load(Relaxed) < QUERIES {
-        for said in [&[], HELLO, &half, &unread] {
+        for prefix in [&[], HELLO, &half, &unread] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             // On a loaded machine the listener may have closed the connection already.
-            let _ = stream.write_all(said).await;
+            let _ = stream.write_all(prefix).await;
             clients.push(stream);
         }
         sleep(Duration::from_millis(20)).await;
@@ -243,10 +243,10 @@ async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
 }
 
 async fn vanished_clients_release_their_memory<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     // A process that exits closes its connections. After a power loss only a timeout closes them.
-    for (closes, patience) in [(true, NEVER), (false, Duration::from_secs(1))] {
-        let member = <Member>::start::<E>(1, patience).await;
+    for (closes, client_timeout) in [(true, NEVER), (false, Duration::from_secs(1))] {
+        let member = <Member>::start::<E>(1, client_timeout).await;
         write(&member.node, 1).await;
         let before = held_bytes();
         let mut clients = halted_clients(member.port.local_addr()).await;

@@ -96,9 +96,9 @@ async fn most_held(work: impl Future<Output = ()>) -> usize {
     most.into_inner()
 }
 
-fn assert_within(what: &str, held: usize, may: usize) {
-    println!("{what}: {} KiB, of {} that may be", held >> 10, may >> 10);
-    assert!(held < may, "{what}: {held} bytes are held, {may} may be");
+fn assert_within(what: &str, held: usize, limit: usize) {
+    println!("{what}: {} KiB, of {} that may be", held >> 10, limit >> 10);
+    assert!(held < limit, "{what}: {held} bytes are held, {limit} may be");
 }
 
 async fn write(node: &Node<Weight>, bytes: usize) {
@@ -106,10 +106,10 @@ async fn write(node: &Node<Weight>, bytes: usize) {
 }
 
 /// Serializes the tests, because the allocator's statistics cover the whole process.
-static ALONE: Mutex<()> = Mutex::const_new(());
+static SERIAL: Mutex<()> = Mutex::const_new(());
 
 async fn cluster_under_load_stays_within_budgets<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster::<E>(dir.path()).await;
     write(&nodes[0], 1).await;
@@ -139,9 +139,9 @@ async fn cluster_under_load_stays_within_budgets<E: Engine>() {
 
 /// A state machine that stores all commands. Its snapshots share the stored buffers.
 #[derive(Clone, Default)]
-struct Shelf(Vec<Bytes>);
+struct BlobStore(Vec<Bytes>);
 
-impl StateMachine for Shelf {
+impl StateMachine for BlobStore {
     type Command = Raw;
     type Response = usize;
     type Snapshot = Self;
@@ -168,7 +168,7 @@ impl StateMachine for Shelf {
     }
 }
 
-impl Snapshot for Shelf {
+impl Snapshot for BlobStore {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         self.0.iter().try_for_each(|piece| {
             out.write_all(&(piece.len() as u64).to_le_bytes())?;
@@ -177,23 +177,23 @@ impl Snapshot for Shelf {
     }
 }
 
-const SHELF_BYTES: usize = 192 * MIB;
+const STATE_BYTES: usize = 192 * MIB;
 /// The allowance for a backup: a snapshot writer, a snapshot reader, a chunk of the backup, and the node's normal memory.
 const BACKUP_BYTES: usize = 16 * MIB;
 
 /// Copies a backup to a file, and completes a write after each MiB.
-async fn move_between_writes(node: &Node<Shelf>, mut from: DuplexStream, to: &mut File) {
+async fn move_between_writes(node: &Node<BlobStore>, mut from: DuplexStream, to: &mut File) {
     while tokio::io::copy(&mut (&mut from).take(MIB as u64), to).await.unwrap() > 0 {
         node.propose(Raw(Bytes::from_static(b"small"))).await.unwrap();
     }
 }
 
 async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let dir = tempfile::tempdir().unwrap();
-    let node = lone_node("shelf", Shelf::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
+    let node = lone_node("shelf", BlobStore::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
     let node = node.engine::<E>().config(config()).start().unwrap();
-    while held_bytes() < SHELF_BYTES {
+    while held_bytes() < STATE_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
     }
     let (before, path) = (held_bytes(), dir.path().join("backup"));
@@ -218,12 +218,12 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let most = most_held(async {
         let new_cluster = NewCluster { name: "shelf-2".to_owned(), members: vec![NodeId(1)] };
         let (file, to) = (File::open(&path).await.unwrap(), (NodeId(1), new));
-        let restored = restore_backup::<E, _>("shelf", file, &new_cluster, to, Shelf::default());
-        assert!(restored.await.unwrap().0.len() > SHELF_BYTES / MIB / 2);
+        let restored = restore_backup::<E, _>("shelf", file, &new_cluster, to, BlobStore::default());
+        assert!(restored.await.unwrap().0.len() > STATE_BYTES / MIB / 2);
     });
     let held = most.await.saturating_sub(before);
-    println!("restore: {} KiB, of which the state has {}", held >> 10, SHELF_BYTES >> 10);
-    assert!(held < SHELF_BYTES + BACKUP_BYTES, "{held} bytes are held for a state of {SHELF_BYTES}");
+    println!("restore: {} KiB, of which the state has {}", held >> 10, STATE_BYTES >> 10);
+    assert!(held < STATE_BYTES + BACKUP_BYTES, "{held} bytes are held for a state of {STATE_BYTES}");
 }
 
 macro_rules! on_engine {

@@ -15,10 +15,10 @@ use tests::proxy::{Fault, Wire};
 use tokio::time::timeout;
 
 use crate::{
-    ALONE, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
+    SERIAL, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
 };
 
-const MAY_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);
+const LIMIT_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);
 /// The bytes that a node queues for its disk before it stops accepting frames.
 const DISK_QUEUE_BYTES: usize = 64 * MIB;
 const NEVER: Duration = Duration::from_secs(3600);
@@ -50,9 +50,9 @@ impl Cluster {
                     std::thread::sleep(Duration::from_millis(10));
                 }
             });
-            let folder = disk.over(Arc::new(RealFolder::open(&dir.path().join(id.to_string())).unwrap()));
+            let directory = disk.over(Arc::new(RealFolder::open(&dir.path().join(id.to_string())).unwrap()));
             let log =
-                FileLog::open_in_with_config(folder, FileLogConfig::default().segment_bytes(MIB as u64));
+                FileLog::open_in_with_config(directory, FileLogConfig::default().segment_bytes(MIB as u64));
             let node = Node::builder("weights", id, [1, 2, 3], Weight::default())
                 .storage(log.unwrap())
                 .transport(listener.with_peers(id, peers.clone()).with_config(tcp.clone()));
@@ -69,16 +69,16 @@ impl Cluster {
     }
 
     /// Writes large values on nodes 1 and 2, and asserts that the heap grows by less than `limit_bytes`.
-    async fn write_within(&self, what: &str, may_bytes: usize) {
+    async fn write_within(&self, what: &str, limit_bytes: usize) {
         // A node that buffered everything for the slow member would exceed the limit of the whole cluster.
-        let written_bytes = may_bytes + 8 * MIB;
+        let written_bytes = limit_bytes + 8 * MIB;
         let before = held_bytes();
         let most = most_held(async {
             for _ in 0..written_bytes / MIB / 4 {
                 join_all((0..4).map(|at| write(&self.nodes[at % 2], MIB - 64))).await;
             }
         });
-        assert_within(what, most.await.saturating_sub(before), may_bytes);
+        assert_within(what, most.await.saturating_sub(before), limit_bytes);
     }
 
     async fn stop(&self) {
@@ -94,18 +94,18 @@ impl Drop for Cluster {
 }
 
 async fn cluster_with_stalled_peer_stays_within_budgets<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let cluster = Cluster::start::<E>().await;
     cluster.wire.set(Fault::Delay(NEVER));
-    cluster.write_within("a peer that reads nothing", MAY_BYTES).await;
+    cluster.write_within("a peer that reads nothing", LIMIT_BYTES).await;
     cluster.stop().await;
 }
 
 async fn cluster_with_hung_peer_disk_stays_within_budgets<E: Engine>() {
-    let _alone = ALONE.lock().await;
+    let _serial = SERIAL.lock().await;
     let cluster = Cluster::start::<E>().await;
     cluster.disk_hangs.store(true, Relaxed);
-    cluster.write_within("a peer whose disk hangs", MAY_BYTES + DISK_QUEUE_BYTES).await;
+    cluster.write_within("a peer whose disk hangs", LIMIT_BYTES + DISK_QUEUE_BYTES).await;
     cluster.disk_hangs.store(false, Relaxed);
     let weight = async |node: &Node<Weight>| loop {
         if let Ok(weight) = node.read(|weight| weight.0).await {

@@ -31,9 +31,9 @@ impl StateMachine for Times {
 
 /// A clock whose wall time is ahead by an adjustable number of milliseconds.
 #[derive(Clone, Default)]
-struct Off(SystemClock, Arc<AtomicI64>);
+struct SkewedClock(SystemClock, Arc<AtomicI64>);
 
-impl Clock for Off {
+impl Clock for SkewedClock {
     fn now(&self) -> Time {
         self.0.now()
     }
@@ -49,7 +49,7 @@ impl Clock for Off {
 
 struct Cluster {
     nodes: Vec<Node<Times>>,
-    clocks: Vec<Off>,
+    clocks: Vec<SkewedClock>,
 }
 
 const HOUR: i64 = 3_600_000;
@@ -60,7 +60,7 @@ impl Cluster {
         let [heartbeat, election_timeout_min, election_timeout_max] =
             [20, 300, 600].map(Duration::from_millis);
         let config = NodeConfig::default().heartbeat(heartbeat).election_timeout_min(election_timeout_min).election_timeout_max(election_timeout_max);
-        let (network, clocks) = (LocalNetwork::new(), vec![Off::default(), Off::default(), Off::default()]);
+        let (network, clocks) = (LocalNetwork::new(), vec![SkewedClock::default(), SkewedClock::default(), SkewedClock::default()]);
         let nodes = (1..=3).zip(&clocks).map(|(id, clock)| {
             let node = local_node(&network, "clocks", id, &[1, 2, 3], Times::default());
             node.clock(clock.clone()).config(config.clone()).start().unwrap()
@@ -132,17 +132,17 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
             cluster.nodes[gone].shutdown().await;
         }
         cluster.set(wrong, HOUR + 500);
-        let says = |node: &Node<Times>| {
+        let warns = |node: &Node<Times>| {
             node.status().notes.iter().any(|note| note.contains("wall clock is 3600 s ahead of"))
         };
         let waited = async {
             let node = &cluster.nodes[wrong];
-            while !says(node) || node.wait_for_leader().await.unwrap().0 as usize - 1 == wrong {
+            while !warns(node) || node.wait_for_leader().await.unwrap().0 as usize - 1 == wrong {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), waited).await.expect("it leads on, or says nothing");
-        assert_eq!(cluster.nodes.iter().filter(|node| says(node)).count(), 1);
+        tokio::time::timeout(Duration::from_secs(30), waited).await.expect("the leader warns and transfers leadership");
+        assert_eq!(cluster.nodes.iter().filter(|node| warns(node)).count(), 1);
     }
 }
 
@@ -150,7 +150,7 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
 #[cfg(feature = "file")]
 #[tokio::test]
 async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Off::default());
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SkewedClock::default());
     clock.1.store(HOUR, Ordering::Relaxed);
     let start = || {
         let log = quorate::FileLog::open(dir.path()).unwrap();
@@ -164,11 +164,11 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let node = start();
     let began = node.propose(()).await.unwrap();
     assert!(began >= before);
-    let goes_on = async {
+    let advances = async {
         while node.propose(()).await.unwrap() < began + 1_000 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), goes_on).await.expect("it stalls");
+    tokio::time::timeout(Duration::from_secs(30), advances).await.expect("log time advances");
     node.shutdown().await;
 }

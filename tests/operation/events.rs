@@ -25,7 +25,7 @@ use tracing_subscriber::registry::LookupSpan;
 #[derive(Clone, Debug)]
 struct Line {
     /// The event's target, which is a module path.
-    #[cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "the transport is asked for its lines"))]
+    #[cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only tests of optional features read it"))]
     by: &'static str,
     level: Level,
     /// The enclosing spans with their fields, innermost first.
@@ -34,15 +34,15 @@ struct Line {
 }
 
 #[derive(Clone, Default)]
-struct Journal(Arc<Mutex<Vec<Line>>>);
+struct Capture(Arc<Mutex<Vec<Line>>>);
 
-impl Journal {
+impl Capture {
     /// Captures the events of this thread until the guard is dropped.
     fn of_this_thread() -> (Self, DefaultGuard) {
-        let journal = Self::default();
+        let capture = Self::default();
         // With only 1 subscriber, another test's thread could disable a callsite for all threads.
         std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
-        (journal.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(journal)))
+        (capture.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(capture)))
     }
 
     fn lines(&self) -> Vec<Line> {
@@ -50,7 +50,7 @@ impl Journal {
     }
 
     /// Returns the lines of level `INFO` or more severe.
-    fn told(&self) -> Vec<Line> {
+    fn info_lines(&self) -> Vec<Line> {
         self.lines().into_iter().filter(|line| line.level <= Level::INFO).collect()
     }
 }
@@ -63,7 +63,7 @@ impl Visit for Text {
     }
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Journal {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Capture {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let mut text = Text(format!("{} ", attributes.metadata().name()));
         attributes.record(&mut text);
@@ -97,40 +97,40 @@ async fn leader_of(nodes: &[Node<Sum>]) -> usize {
 async fn one_line_per_event_and_none_per_entry() {
     let test = "one_line_per_event_and_none_per_entry, those of leaders";
     let has_leaders = selected::can_take(test, Needs::Leader);
-    let (journal, _guard) = Journal::of_this_thread();
+    let (capture, _guard) = Capture::of_this_thread();
     let nodes: [Node<Sum>; 3] = three_nodes(Sum::default);
     assert_eq!(nodes[0].status().engine, selected::name());
     nodes[0].propose(1).await.unwrap();
     let leaders =
         |lines: &[Line]| lines.iter().filter(|line| line.text.contains("message=became leader ")).count();
     if has_leaders {
-        assert!(leaders(&journal.told()) >= 1, "{:?}", journal.told());
+        assert!(leaders(&capture.info_lines()) >= 1, "{:?}", capture.info_lines());
     }
-    for line in journal.lines().iter().filter(|line| line.level <= Level::DEBUG) {
-        assert!(line.spans.iter().any(|span| span.starts_with("node ")), "of which node is it? {line:?}");
+    for line in capture.lines().iter().filter(|line| line.level <= Level::DEBUG) {
+        assert!(line.spans.iter().any(|span| span.starts_with("node ")), "the line does not name its node: {line:?}");
     }
 
-    let before = journal.lines().len();
+    let before = capture.lines().len();
     for _ in 0..500 {
         nodes[1].propose(1).await.unwrap();
     }
-    let above_trace = journal.lines()[before..].iter().filter(|line| line.level < Level::TRACE).count();
-    assert!(above_trace < 50, "{above_trace} lines for 500 entries: {:?}", &journal.lines()[before..]);
+    let above_trace = capture.lines()[before..].iter().filter(|line| line.level < Level::TRACE).count();
+    assert!(above_trace < 50, "{above_trace} lines for 500 entries: {:?}", &capture.lines()[before..]);
 
     if has_leaders {
-        let led = leaders(&journal.told());
+        let led = leaders(&capture.info_lines());
         let leader = leader_of(&nodes).await;
         nodes[leader].shutdown().await;
         let rest = nodes[(leader + 1) % 3].clone();
         tokio::time::timeout(Duration::from_secs(60), rest.propose(1)).await.unwrap().unwrap();
-        assert!(leaders(&journal.told()) > led, "the new leader is logged: {:?}", journal.told());
+        assert!(leaders(&capture.info_lines()) > led, "the new leader is logged: {:?}", capture.info_lines());
     }
 }
 
 /// Returns the number of lines of `node` that contain `words`.
-fn said(journal: &Journal, node: &Node<Sum>, words: &str) -> usize {
+fn count_lines(capture: &Capture, node: &Node<Sum>, words: &str) -> usize {
     let by = format!("node={} ", node.id());
-    journal.told().iter().filter(|line| line.text.contains(words) && line.text.contains(&by)).count()
+    capture.info_lines().iter().filter(|line| line.text.contains(words) && line.text.contains(&by)).count()
 }
 
 #[tokio::test]
@@ -139,17 +139,17 @@ async fn leadership_loss_is_logged_with_cause() {
     if !selected::capabilities().leadership_transfer {
         return;
     }
-    let (journal, _guard) = Journal::of_this_thread();
+    let (capture, _guard) = Capture::of_this_thread();
     let network = LocalNetwork::new();
     let nodes = [1, 2, 3].map(|id| local_node(&network, "sums", id, &[1, 2, 3], Sum(0)).start().unwrap());
     nodes[0].propose(1).await.unwrap();
     let first = &nodes[leader_of(&nodes).await];
     first.transfer_leadership(None).await.unwrap();
     assert_eq!(
-        said(&journal, first, "lost leadership: it transferred leadership"),
+        count_lines(&capture, first, "lost leadership: it transferred leadership"),
         1,
         "{:?}",
-        journal.told()
+        capture.info_lines()
     );
 
     let leads = || nodes.iter().find(|node| node.status().role == Role::Leader);
@@ -162,27 +162,27 @@ async fn leadership_loss_is_logged_with_cause() {
     network.isolate(second.id());
     second.watch().wait_for(|status| status.role != Role::Leader).await.unwrap();
     assert_eq!(
-        said(&journal, second, "lost leadership: it lost contact with a quorum"),
+        count_lines(&capture, second, "lost leadership: it lost contact with a quorum"),
         1,
         "{:?}",
-        journal.told()
+        capture.info_lines()
     );
-    assert_eq!(said(&journal, second, "lost leadership"), 1, "in one line: {:?}", journal.told());
+    assert_eq!(count_lines(&capture, second, "lost leadership"), 1, "in one line: {:?}", capture.info_lines());
 }
 
 #[tokio::test]
 async fn every_line_names_its_cluster() {
-    let (journal, _guard) = Journal::of_this_thread();
+    let (capture, _guard) = Capture::of_this_thread();
     for cluster in ["north", "south"] {
         lone_node(cluster, Sum(0)).start().unwrap().propose(1).await.unwrap();
     }
     for cluster in ["north", "south"] {
         let named = format!("cluster={cluster} ");
         let of_it = |line: &Line| line.spans.iter().any(|span| span.contains(&named));
-        assert!(journal.told().iter().any(of_it), "{:?}", journal.told());
+        assert!(capture.info_lines().iter().any(of_it), "{:?}", capture.info_lines());
     }
-    for line in journal.lines() {
-        assert!(line.spans.iter().any(|span| span.contains("cluster=")), "whose is it? {line:?}");
+    for line in capture.lines() {
+        assert!(line.spans.iter().any(|span| span.contains("cluster=")), "the line does not name its node: {line:?}");
     }
 }
 
@@ -194,7 +194,7 @@ struct Talkative {
 }
 
 /// A serde adapter for `u64` that logs each call.
-mod aloud {
+mod logged_u64 {
     use serde::{Deserialize, Deserializer, Serializer};
 
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
@@ -222,14 +222,14 @@ impl StateMachine for Talkative {
 }
 
 /// Returns the global capture, which receives the events of all threads without a thread-local capture, from all tests.
-fn journal_of_other_threads() -> Journal {
-    static JOURNAL: LazyLock<Journal> = LazyLock::new(|| {
-        let journal = Journal::default();
-        let subscriber = tracing_subscriber::registry().with(journal.clone());
+fn global_capture() -> Capture {
+    static CAPTURE: LazyLock<Capture> = LazyLock::new(|| {
+        let capture = Capture::default();
+        let subscriber = tracing_subscriber::registry().with(capture.clone());
         tracing::subscriber::set_global_default(subscriber).unwrap();
-        journal
+        capture
     });
-    JOURNAL.clone()
+    CAPTURE.clone()
 }
 
 /// The global capture is shared, but only [`Talkative`] logs the texts that this test counts.
@@ -239,7 +239,7 @@ async fn lines_from_other_threads_name_their_node() {
     if !selected::can_take(test, Needs::MembershipChange) {
         return;
     }
-    let journal = journal_of_other_threads();
+    let capture = global_capture();
     let places = [("north", ApplyOn::Thread), ("south", ApplyOn::Inline)];
     for (cluster, apply_on) in places {
         let network = LocalNetwork::new();
@@ -262,7 +262,7 @@ async fn lines_from_other_threads_name_their_node() {
     let whose = |id| places.map(|(cluster, _)| vec![format!("node id={id} cluster={cluster} ")]);
     let (joined, all) = (BTreeSet::from(whose(2)), BTreeSet::from_iter([whose(1), whose(2)].concat()));
     let who = |words: &str| -> BTreeSet<_> {
-        let lines = journal.told().into_iter().filter(|line| line.text == format!("message={words} "));
+        let lines = capture.info_lines().into_iter().filter(|line| line.text == format!("message={words} "));
         lines.map(|line| line.spans).collect()
     };
     assert_eq!(who("applies"), all);
@@ -277,14 +277,14 @@ async fn storage_warnings_name_their_node() {
     use quorate::FileLog; use quorate::config::FileLogConfig;
     use storage_file::faulty::{Failure, FaultPlan, Operation};
 
-    let journal = journal_of_other_threads();
+    let capture = global_capture();
     // One of these operations removes the older snapshot.
     for nth in 1..8 {
         let plan = FaultPlan::default();
-        let folder = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
+        let directory = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
         let config = FileLogConfig::default().segment_bytes(1 << 20);
         let node =
-            lone_node("files", Sum(0)).storage(FileLog::open_in_with_config(folder, config).unwrap()).start().unwrap();
+            lone_node("files", Sum(0)).storage(FileLog::open_in_with_config(directory, config).unwrap()).start().unwrap();
         node.propose(1).await.unwrap();
         node.take_snapshot().await.unwrap();
         node.propose(1).await.unwrap();
@@ -293,12 +293,12 @@ async fn storage_warnings_name_their_node() {
         let _ = node.take_snapshot().await;
         node.shutdown().await;
     }
-    let mut told = journal.told();
+    let mut info_lines = capture.info_lines();
     // The capture also has the lines of other tests, whose storage logs no warnings.
-    told.retain(|line| line.by.contains("storage_file") && line.level <= Level::WARN);
-    assert!(!told.is_empty(), "it has something to say");
-    for line in told {
-        assert_eq!(line.spans, ["node id=1 cluster=files "], "whose is it? {line:?}");
+    info_lines.retain(|line| line.by.contains("storage_file") && line.level <= Level::WARN);
+    assert!(!info_lines.is_empty(), "at least 1 line is logged");
+    for line in info_lines {
+        assert_eq!(line.spans, ["node id=1 cluster=files "], "the line does not name its node: {line:?}");
     }
 }
 
@@ -311,7 +311,7 @@ async fn transport_names_its_node_and_logs_refusal_once() {
     use quorate::local::MemoryLog;
     use quorate::transport::Peers;
 
-    let (journal, _guard) = Journal::of_this_thread();
+    let (capture, _guard) = Capture::of_this_thread();
     let listeners = try_join_all((1..=3).map(|_| Tcp::listen("127.0.0.1:0"))).await.unwrap();
     let peers: Peers = (1_u64..).zip(&listeners).map(|(id, at)| (id, at.local_addr().to_string())).collect();
     let nodes: Vec<Node<Sum>> = (1_u64..)
@@ -325,26 +325,26 @@ async fn transport_names_its_node_and_logs_refusal_once() {
     let of = |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
     // Returns the refused peer of each refusal that node `id` has logged.
     let refusals = |id| {
-        let told = journal.told().into_iter().filter(|line| of(line, id)).map(|line| line.text);
-        let ends = told.filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));
+        let info_lines = capture.info_lines().into_iter().filter(|line| of(line, id)).map(|line| line.text);
+        let ends = info_lines.filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));
         ends.map(|(text, end)| text[end - "node 1".len()..end].to_owned()).collect::<Vec<_>>()
     };
     let calls = |id| {
-        let calls = journal.lines().into_iter().filter(|line| line.text.contains("still refused"));
+        let calls = capture.lines().into_iter().filter(|line| line.text.contains("still refused"));
         calls.filter(|line| of(line, id)).count()
     };
     tests::wait_while(|| [1, 2].iter().any(|id| refusals(*id).is_empty() || calls(*id) < 3)).await;
     for id in [1, 2] {
-        let (mut told, all) = (refusals(id), refusals(id).len());
-        told.sort();
-        told.dedup();
-        assert_eq!(told.len(), all, "a refusal is logged twice: {:?}", journal.told());
+        let (mut info_lines, all) = (refusals(id), refusals(id).len());
+        info_lines.sort();
+        info_lines.dedup();
+        assert_eq!(info_lines.len(), all, "a refusal is logged twice: {:?}", capture.info_lines());
     }
-    let lines = journal.lines().into_iter().filter(|line| line.by.contains("transport_tcp"));
+    let lines = capture.lines().into_iter().filter(|line| line.by.contains("transport_tcp"));
     let lines: Vec<Line> = lines.collect();
-    assert!(lines.iter().any(|line| line.level <= Level::INFO), "it has something to say: {lines:?}");
+    assert!(lines.iter().any(|line| line.level <= Level::INFO), "at least 1 line is logged: {lines:?}");
     for line in lines {
-        assert!((1..=3).any(|id| of(&line, id)), "whose is it? {line:?}");
+        assert!((1..=3).any(|id| of(&line, id)), "the line does not name its node: {line:?}");
     }
     drop(nodes);
 }
@@ -355,27 +355,27 @@ async fn client_without_leader_logs_reason() {
     
     use quorate::Client; use quorate::client::Remote; use quorate::config::{ClientConfig, ClientListenerConfig};
 
-    let (journal, _guard) = Journal::of_this_thread();
+    let (capture, _guard) = Capture::of_this_thread();
     let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =
         [10, 50, 100, 200].map(Duration::from_millis);
     let config = NodeConfig::default().heartbeat(heartbeat).election_timeout_min(election_timeout_min).election_timeout_max(election_timeout_max).request_deadline(request_deadline);
     let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).config(config).start().unwrap();
     let port = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
-    let patience = ClientConfig::default().deadline(Duration::from_secs(1));
-    let client: Client<Sum> = Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), patience);
+    let client_config = ClientConfig::default().deadline(Duration::from_secs(1));
+    let client: Client<Sum> = Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), client_config);
     client.execute(&1).await.unwrap_err();
-    let told = journal.told();
+    let info_lines = capture.info_lines();
     let why =
-        told.iter().filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
-    assert_eq!(why.count(), 1, "{told:?}");
+        info_lines.iter().filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
+    assert_eq!(why.count(), 1, "{info_lines:?}");
 }
 
 #[tokio::test]
 async fn new_log_without_named_engine_logs_default() {
-    let (journal, _guard) = Journal::of_this_thread();
-    let told = || journal.told().iter().filter(|line| line.text.contains("no engine was named")).count();
+    let (capture, _guard) = Capture::of_this_thread();
+    let info_lines = || capture.info_lines().iter().filter(|line| line.text.contains("no engine was named")).count();
     let _named = lone_node("named", Sum(0)).start().unwrap();
-    assert_eq!(told(), 0);
+    assert_eq!(info_lines(), 0);
     let _unnamed = lone_node("unnamed", Sum(0)).engine::<AutoEngine>().start().unwrap();
-    assert_eq!(told(), 1, "{:?}", journal.told());
+    assert_eq!(info_lines(), 1, "{:?}", capture.info_lines());
 }

@@ -16,7 +16,7 @@ use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::{Host, NodeConfig};
 use tests::nodes::{lone_node, three_nodes};
 use tests::selected;
-use tests::{imagined::Imagined, stop, sum::Sum};
+use tests::{virtual_clock::VirtualClock, stop, sum::Sum};
 use tokio::time::sleep;
 
 /// Returns the metric names in `docs/monitoring.md`.
@@ -52,10 +52,10 @@ async fn reported_metrics_match_documentation() {
     let snapshot = snapshotter.snapshot().into_vec();
     let names: BTreeSet<String> = snapshot.iter().map(|(key, ..)| key.key().name().to_owned()).collect();
     assert_eq!(names, documented());
-    for (key, unit, tells, _) in &snapshot {
+    for (key, unit, description, _) in &snapshot {
         let has = |name| key.key().labels().any(|label| label.key() == name);
-        assert!(has("node") && has("cluster"), "{key:?} names its node, and whose that is");
-        assert!(unit.is_some() && tells.is_some(), "{key:?} says what it is");
+        assert!(has("node") && has("cluster"), "{key:?} has the labels node and cluster");
+        assert!(unit.is_some() && description.is_some(), "{key:?} has a unit and a description");
     }
     drop(snapshot);
 
@@ -65,7 +65,7 @@ async fn reported_metrics_match_documentation() {
     a.propose(1).await.unwrap();
     assert!(total(&snapshotter, "quorate_writes_total") >= 2, "a majority wrote it");
     a.propose(1).await.unwrap();
-    assert!(total(&snapshotter, "quorate_frames_received_total") >= 2, "members spoke to each other");
+    assert!(total(&snapshotter, "quorate_frames_received_total") >= 2, "members exchanged frames");
     b.read(|sum| sum.0).await.unwrap();
     assert!(total(&snapshotter, "quorate_reads_total") >= 1);
 
@@ -120,7 +120,7 @@ async fn idle_node_refreshes_every_counter() {
     const MINUTES: u64 = 5;
     let touches = Touches::default();
     let _recorder = set_default_local_recorder(&touches);
-    let node = lone_node("quiet", Sum::default()).clock(Imagined::begin());
+    let node = lone_node("quiet", Sum::default()).clock(VirtualClock::begin());
     let node = node.config(NodeConfig::default().apply_on(Some(ApplyOn::Inline))).start().unwrap();
     for _ in 0..MINUTES {
         sleep(Duration::from_secs(61)).await;
@@ -129,7 +129,7 @@ async fn idle_node_refreshes_every_counter() {
     let counters = touches.0.lock().unwrap();
     assert!(counters.len() > 10, "there are {}", counters.len());
     for (key, touched) in &*counters {
-        assert!(touched.0.load(Relaxed) >= MINUTES, "{key:?} is forgotten by exporters");
+        assert!(touched.0.load(Relaxed) >= MINUTES, "{key:?} is not refreshed, so exporters would drop it");
     }
 }
 

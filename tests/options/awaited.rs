@@ -94,6 +94,6 @@ async fn virtual_time_waits_for_snapshot_threads() {
             wake.send(()).unwrap();
         });
         begun.recv().unwrap();
-        assert!(tokio::time::timeout(tests::imagined::NEVER, woken).await.is_ok());
+        assert!(tokio::time::timeout(tests::virtual_clock::NEVER, woken).await.is_ok());
     }
 }

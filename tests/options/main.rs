@@ -3,7 +3,7 @@
 mod awaited;
 mod members;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
-mod meter;
+mod io_counter;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 mod served;
 mod values;

@@ -16,13 +16,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::awaited::Awaited;
 use crate::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
-use tests::imagined::{Imagined, NEVER};
+use tests::virtual_clock::{VirtualClock, NEVER};
 use tests::watched::Watched;
 
 const INITIAL_MEMBERS: u64 = 3;
 const WRITES: u64 = 30;
 /// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats.
-const CALM_PER_SECOND: u64 = 20;
+const IDLE_OPERATIONS_PER_SECOND: u64 = 20;
 /// The frames per heartbeat interval: a request and a response from each member to each other member, as without a leader.
 const FRAMES_PER_HEARTBEAT: u64 = 2 * INITIAL_MEMBERS * (INITIAL_MEMBERS - 1);
 /// The maximum number of attempts at a membership change.
@@ -34,7 +34,7 @@ struct Cluster<'a, E: Engine> {
     options: &'a NodeConfig,
     engine: &'a E::Options,
     network: LocalNetwork,
-    clock: Imagined,
+    clock: VirtualClock,
     nodes: Vec<Node<Awaited>>,
     /// The disk that holds the logs of all members, and counts their syncs.
     disk: SimulatedDisk,
@@ -45,12 +45,12 @@ struct Cluster<'a, E: Engine> {
 }
 
 impl<'a, E: Engine> Cluster<'a, E> {
-    fn found(options: &'a NodeConfig, engine: &'a E::Options) -> Result<Self, String> {
+    fn bootstrap(options: &'a NodeConfig, engine: &'a E::Options) -> Result<Self, String> {
         let mut cluster = Self {
             options,
             engine,
             network: LocalNetwork::new(),
-            clock: Imagined::begin(),
+            clock: VirtualClock::begin(),
             nodes: Vec::new(),
             disk: SimulatedDisk::new(0),
             writes: Arc::default(),
@@ -91,10 +91,10 @@ impl<'a, E: Engine> Cluster<'a, E> {
         for _ in 0..writes {
             self.written += 1;
             let node = &self.nodes[self.written as usize % self.nodes.len()];
-            let answered = timeout(NEVER / 2, node.propose(1)).await.map_err(|_| "a write has no end")?;
-            let told = answered.map_err(|error| format!("a write fails: {error}"))?;
-            if told != self.written {
-                return Err(format!("{told} instead of {}", self.written));
+            let answered = timeout(NEVER / 2, node.propose(1)).await.map_err(|_| "a write times out")?;
+            let response = answered.map_err(|error| format!("a write fails: {error}"))?;
+            if response != self.written {
+                return Err(format!("{response} instead of {}", self.written));
             }
         }
         Ok(())
@@ -106,7 +106,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
         self.start(new)?;
         let node = &self.nodes[1];
         for step in ["add_learner", "promote", "remove"] {
-            let mut words = String::new();
+            let mut error_text = String::new();
             for _ in 0..CHANGES_MAX {
                 let change = async {
                     match step {
@@ -115,17 +115,17 @@ impl<'a, E: Engine> Cluster<'a, E> {
                         _ => node.remove(old).await,
                     }
                 };
-                let ended = timeout(NEVER, change).await.map_err(|_| format!("{step} has no end"))?;
-                words = ended.err().map_or_else(String::new, |error| error.to_string());
+                let ended = timeout(NEVER, change).await.map_err(|_| format!("{step} times out"))?;
+                error_text = ended.err().map_or_else(String::new, |error| error.to_string());
                 // If the first outcome was unknown, the repeated request may be refused because there is nothing left to do.
-                if words.is_empty() || words.contains("there is nothing to remove") {
-                    words.clear();
+                if error_text.is_empty() || error_text.contains("there is nothing to remove") {
+                    error_text.clear();
                     break;
                 }
                 sleep(self.options.heartbeat * 10).await; // a change in progress continues meanwhile
             }
-            if !words.is_empty() {
-                return Err(format!("{step} fails: {words}"));
+            if !error_text.is_empty() {
+                return Err(format!("{step} fails: {error_text}"));
             }
         }
         self.nodes.remove(0).shutdown().await;
@@ -139,22 +139,22 @@ impl<'a, E: Engine> Cluster<'a, E> {
     }
 
     /// Checks that the idle cluster writes, syncs and sends little.
-    async fn rest(&self) -> Result<(), String> {
+    async fn check_idle(&self) -> Result<(), String> {
         let heartbeat = self.options.heartbeat;
-        let rest = (heartbeat * 20).max(Duration::from_secs(1));
+        let idle_time = (heartbeat * 20).max(Duration::from_secs(1));
         // Let the last write settle. Without a leader, members also compare clocks for a while after a start.
-        sleep(rest + self.options.election_timeout_max * 3).await;
+        sleep(idle_time + self.options.election_timeout_max * 3).await;
         let take_counts = || [&self.writes, &self.frames].map(|count| count.swap(0, Relaxed));
         take_counts();
         let synced = self.syncs();
         assert!(synced >= self.written, "each write is synced, and counted");
-        sleep(rest).await;
+        sleep(idle_time).await;
         let ([writes, frames], syncs) = (take_counts(), self.syncs() - synced);
-        let calm = CALM_PER_SECOND * rest.as_secs().max(1);
-        let heartbeats = (rest.as_nanos() / heartbeat.as_nanos()) as u64 + 1;
-        if writes > calm || syncs > calm || frames > calm + heartbeats * FRAMES_PER_HEARTBEAT {
+        let idle_max = IDLE_OPERATIONS_PER_SECOND * idle_time.as_secs().max(1);
+        let heartbeats = (idle_time.as_nanos() / heartbeat.as_nanos()) as u64 + 1;
+        if writes > idle_max || syncs > idle_max || frames > idle_max + heartbeats * FRAMES_PER_HEARTBEAT {
             return Err(format!(
-                "{writes} writes, {syncs} syncs and {frames} frames within {rest:?} of rest"
+                "{writes} writes, {syncs} syncs and {frames} frames within {idle_time:?} without requests"
             ));
         }
         match self.nodes.iter().find_map(|node| node.status().stopped.clone()) {
@@ -165,14 +165,14 @@ impl<'a, E: Engine> Cluster<'a, E> {
 }
 
 /// Checks that a cluster with these options serves writes and membership changes, and is idle afterwards. Returns the first failure.
-async fn tried<E: Engine>(options: &NodeConfig, engine: &E::Options) -> Result<(), String> {
-    let mut cluster = Cluster::<E>::found(options, engine)?;
+async fn check_cluster<E: Engine>(options: &NodeConfig, engine: &E::Options) -> Result<(), String> {
+    let mut cluster = Cluster::<E>::bootstrap(options, engine)?;
     cluster.write(WRITES).await?;
-    cluster.rest().await?;
+    cluster.check_idle().await?;
     if E::CAPABILITIES.membership_change {
         cluster.replace_one().await?;
         cluster.write(WRITES).await?;
-        cluster.rest().await?;
+        cluster.check_idle().await?;
     }
     Ok(())
 }
@@ -201,7 +201,7 @@ fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
 fn problem<E: Engine>(what: &str, options: &NodeConfig, engine: &E::Options) -> Option<String> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().start_paused(true).build().expect("a runtime");
-    let problem = runtime.block_on(tried::<E>(options, engine)).err()?;
+    let problem = runtime.block_on(check_cluster::<E>(options, engine)).err()?;
     Some(format!("{}, {what}: {problem}; with {options:?} and {engine:?}", E::NAME))
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Counts {
 }
 
 #[derive(Default)]
-pub(crate) struct Meter {
+pub(crate) struct IoCounter {
     disks: FaultPlan,
     /// The totals of `disks` and `relays` at the last call of `take`.
     taken: Mutex<[u64; 4]>,
@@ -32,10 +32,10 @@ pub(crate) struct Meter {
     relays: Vec<Wire>,
 }
 
-impl Meter {
+impl IoCounter {
     /// Opens a directory whose writes and syncs are counted.
     pub(crate) fn folder(&self, path: &Path) -> Arc<dyn Folder> {
-        self.disks.over(Arc::new(RealFolder::open(path).expect("a folder")))
+        self.disks.over(Arc::new(RealFolder::open(path).expect("a directory")))
     }
 
     /// Wraps `transport` so that its frames are counted.

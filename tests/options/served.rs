@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::meter::Meter;
+use crate::io_counter::IoCounter;
 use crate::values::{Choose, assert_none, ends};
 
 /// A state machine that counts the bytes of its commands. A query returns the count and a payload of the requested size.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Scales(u64);
+struct ByteCounter(u64);
 
-impl StateMachine for Scales {
+impl StateMachine for ByteCounter {
     type Command = Vec<u8>;
     type Response = u64;
 
@@ -35,7 +35,7 @@ impl StateMachine for Scales {
     snapshot_with_serde!();
 }
 
-impl Queryable for Scales {
+impl Queryable for ByteCounter {
     type Query = usize;
     type Answer = (u64, Vec<u8>);
 
@@ -46,7 +46,7 @@ impl Queryable for Scales {
 
 /// The configurations of all components between a client and the disks.
 #[derive(Clone, Default, Debug)]
-struct Parts {
+struct Configs {
     tcp: TcpConfig,
     log: FileLogConfig,
     port: ClientListenerConfig,
@@ -89,19 +89,19 @@ const COMMANDS: [usize; 6] = [1, 70_000, 10, 100, 70_000, 1000];
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
 /// Checks that a cluster serves a client and is idle afterwards. A node may instead refuse to start because of the frame size.
-async fn tried<E: Engine>(parts: &Parts) -> Result<(), String> {
-    let dir = tempfile::tempdir().expect("a folder");
+async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
+    let dir = tempfile::tempdir().expect("a directory");
     let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
-    let mut meter = Meter::default();
+    let mut io_counter = IoCounter::default();
     let peers: Peers =
-        (1_u64..).zip(&listeners).map(|(id, listener)| (id, meter.relay(listener.local_addr()))).collect();
+        (1_u64..).zip(&listeners).map(|(id, listener)| (id, io_counter.relay(listener.local_addr()))).collect();
     let (mut nodes, ms) = (Vec::new(), Duration::from_millis);
     let config = NodeConfig::default().heartbeat(HEARTBEAT).election_timeout_min(ms(250));
     for (id, listener) in (1_u64..).zip(listeners) {
-        let log = FileLog::open_in_with_config(meter.folder(&dir.path().join(id.to_string())), parts.log);
-        let builder = Node::builder("options", id, 1..=MEMBERS, Scales::default())
+        let log = FileLog::open_in_with_config(io_counter.folder(&dir.path().join(id.to_string())), configs.log);
+        let builder = Node::builder("options", id, 1..=MEMBERS, ByteCounter::default())
             .storage(log.map_err(|error| format!("its log does not open: {error}"))?)
-            .transport(meter.transport(listener.with_peers(id, &peers).with_config(parts.tcp.clone())))
+            .transport(io_counter.transport(listener.with_peers(id, &peers).with_config(configs.tcp.clone())))
             .engine::<E>()
             .config(config.clone().election_timeout_max(ms(500)));
         nodes.push(match builder.start() {
@@ -110,12 +110,12 @@ async fn tried<E: Engine>(parts: &Parts) -> Result<(), String> {
             Err(error) => return Err(format!("it does not start: {error}")),
         });
     }
-    let ports = nodes.iter().map(|node| parts.port.clone().open("127.0.0.1:0", node.clone()));
+    let ports = nodes.iter().map(|node| configs.port.clone().open("127.0.0.1:0", node.clone()));
     let ports = try_join_all(ports).await.map_err(|error| format!("no port opens: {error}"))?;
-    let addresses = (1_u64..).zip(ports.iter().map(|port| meter.relay(port.local_addr())));
-    let client = Client::with_config(Remote::members("options", addresses), parts.client.clone());
+    let addresses = (1_u64..).zip(ports.iter().map(|port| io_counter.relay(port.local_addr())));
+    let client = Client::with_config(Remote::members("options", addresses), configs.client.clone());
     let served = match serves(&client).await {
-        Ok(()) => rests(&meter).await,
+        Ok(()) => check_idle(&io_counter).await,
         failed => failed,
     };
     join_all(nodes.iter().map(Node::shutdown)).await;
@@ -123,13 +123,13 @@ async fn tried<E: Engine>(parts: &Parts) -> Result<(), String> {
 }
 
 /// Executes concurrent commands and a query, and checks the query's result.
-async fn serves(client: &Client<Scales>) -> Result<(), String> {
+async fn serves(client: &Client<ByteCounter>) -> Result<(), String> {
     let loads = COMMANDS.map(|bytes| vec![0; bytes]);
     for answered in join_all(loads.iter().map(|load| client.execute(load))).await {
         answered.map_err(|error| format!("a command fails: {error}"))?;
     }
     let expected = COMMANDS.iter().sum::<usize>() as u64;
-    let answer = client.query(&100_000).await.map_err(|error| format!("a question fails: {error}"))?;
+    let answer = client.query(&100_000).await.map_err(|error| format!("a query fails: {error}"))?;
     if (answer.0, answer.1.len()) != (expected, 100_000) {
         return Err(format!("{} instead of {expected}, and {} bytes", answer.0, answer.1.len()));
     }
@@ -137,37 +137,37 @@ async fn serves(client: &Client<Scales>) -> Result<(), String> {
 }
 
 /// The limit on writes, syncs and frames per second in an idle cluster, in addition to heartbeats.
-const CALM_PER_SECOND: u64 = 20;
+const IDLE_OPERATIONS_PER_SECOND: u64 = 20;
 /// The frames per heartbeat interval: a request and a response from each member to each other member, as without a leader.
 const FRAMES_PER_HEARTBEAT: u64 = 2 * MEMBERS * (MEMBERS - 1);
 /// The size limit of a frame without entries, including the transport's overhead.
 const FRAME_BYTES_MAX: u64 = 128;
 /// The number of seconds of which 1 must be idle. A loaded machine causes elections in the others.
-const RESTS_MAX: usize = 30;
+const IDLE_ATTEMPTS_MAX: usize = 30;
 
 /// Checks that disks and sockets are nearly idle without requests, while the client stays connected.
-async fn rests(meter: &Meter) -> Result<(), String> {
-    let mut counts = meter.take();
+async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
+    let mut counts = io_counter.take();
     let seen = [counts.writes, counts.syncs, counts.frames, counts.bytes, counts.connections];
-    assert!(!seen.contains(&0), "the meter misses something: {counts:?}");
-    for _ in 0..RESTS_MAX {
+    assert!(!seen.contains(&0), "a counter was never incremented: {counts:?}");
+    for _ in 0..IDLE_ATTEMPTS_MAX {
         let begun = Instant::now();
         sleep(Duration::from_secs(1)).await;
-        counts = meter.take();
-        let rest = begun.elapsed();
-        let calm = CALM_PER_SECOND * rest.as_secs();
-        let frames_max = calm + ((rest.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
-        let disks_rest = counts.writes <= calm && counts.syncs <= calm;
-        let sockets_rest = counts.frames <= frames_max && counts.bytes <= frames_max * FRAME_BYTES_MAX;
-        if disks_rest && sockets_rest && counts.connections == 0 {
+        counts = io_counter.take();
+        let idle_time = begun.elapsed();
+        let idle_max = IDLE_OPERATIONS_PER_SECOND * idle_time.as_secs();
+        let frames_max = idle_max + ((idle_time.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
+        let disks_idle = counts.writes <= idle_max && counts.syncs <= idle_max;
+        let sockets_idle = counts.frames <= frames_max && counts.bytes <= frames_max * FRAME_BYTES_MAX;
+        if disks_idle && sockets_idle && counts.connections == 0 {
             return Ok(());
         }
     }
-    Err(format!("it does not come to rest: {counts:?} in the last of {RESTS_MAX} seconds"))
+    Err(format!("the cluster does not become idle: {counts:?} in the last of {IDLE_ATTEMPTS_MAX} seconds"))
 }
 
 const AT_ONCE_MAX: usize = 8;
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its listener.
 fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
@@ -181,13 +181,13 @@ fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
     assert!(clients.len() > 15 && members.len() > 25, "{} and {}", clients.len(), members.len());
     let count = clients.len().max(members.len());
     let pairs = clients.into_iter().cycle().zip(members.into_iter().cycle()).take(count);
-    let turns = &Semaphore::new(AT_ONCE_MAX);
+    let permits = &Semaphore::new(AT_ONCE_MAX);
     let tries = pairs.map(|((of_client, (port, client)), (of_member, (tcp, log)))| async move {
-        let parts = Parts { tcp, log, port, client };
-        let _turn = turns.acquire().await;
-        let ended = timeout(PATIENCE, tried::<E>(&parts)).await;
+        let configs = Configs { tcp, log, port, client };
+        let _permit = permits.acquire().await;
+        let ended = timeout(TIMEOUT, check_cluster::<E>(&configs)).await;
         let problem = ended.unwrap_or_else(|_| Err("it never ends".to_owned())).err()?;
-        Some(format!("{of_client}, {of_member}: {problem}; with {parts:?}"))
+        Some(format!("{of_client}, {of_member}: {problem}; with {configs:?}"))
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let problems: Vec<_> = runtime.block_on(join_all(tries)).into_iter().flatten().collect();

@@ -8,15 +8,15 @@ use std::process::{Command, Output};
 /// Runs Cargo on a package in `fixtures/`, with the workspace's lock file and target directory.
 /// A file lock serializes the calls, so that no call reads a `Cargo.lock` that another is writing.
 fn cargo(package: &str, arguments: &[&str]) -> Output {
-    let folder = fixture(package);
-    let turn =
+    let directory = fixture(package);
+    let lock_file =
         File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("fixtures.lock")).expect("a file of ours");
-    turn.lock().expect("it can be locked");
-    fs::copy(tests::root().join("Cargo.lock"), folder.join("Cargo.lock"))
+    lock_file.lock().expect("it can be locked");
+    fs::copy(tests::root().join("Cargo.lock"), directory.join("Cargo.lock"))
         .expect("the lock file can be copied");
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it lies in the target folder");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("the path is in the target directory");
     let mut command = Command::new(env!("CARGO"));
-    command.args(arguments).current_dir(folder).env("CARGO_TARGET_DIR", target);
+    command.args(arguments).current_dir(directory).env("CARGO_TARGET_DIR", target);
     command.env("CARGO_TERM_COLOR", "never").output().expect("cargo runs")
 }
 
@@ -43,20 +43,20 @@ ada 700, grace 300, total 1000
 #[ignore = "builds quorate again"]
 fn mistakes_produce_clear_compiler_messages() {
     let mut programs = 0;
-    for entry in fs::read_dir(fixture("mistakes").join("src/bin")).expect("a folder of mistakes") {
-        let path = entry.expect("an entry of that folder").path();
+    for entry in fs::read_dir(fixture("mistakes").join("src/bin")).expect("the directory exists") {
+        let path = entry.expect("a directory entry").path();
         let text = fs::read_to_string(&path).expect("source is UTF-8");
         let expected: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("//! says: ")).collect();
-        assert!(!expected.is_empty(), "{} does not tell what the compiler should say", path.display());
+        assert!(!expected.is_empty(), "{} lists no expected compiler message", path.display());
 
         let name = path.file_stem().expect("a file has a name").to_string_lossy();
         let without_engine = text.contains("\n//! without the default features\n");
         let features: &[&str] = if without_engine { &["--no-default-features"] } else { &[] };
         let output = cargo("mistakes", &[&["build", "--quiet", "--bin", &name], features].concat());
-        let said = String::from_utf8_lossy(&output.stderr);
+        let output_text = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{name} compiles");
         for sentence in expected {
-            assert!(said.contains(sentence), "{name} should say {sentence:?}, but says:\n{said}");
+            assert!(output_text.contains(sentence), "{name} should say {sentence:?}, but says:\n{output_text}");
         }
         programs += 1;
     }
@@ -78,7 +78,7 @@ fn library_of_mistakes_compiles() {
 #[ignore = "builds quorate again"]
 fn external_broken_storage_fails_with_promise_name() {
     let output = cargo("broken_storage", &["test", "--quiet", "--lib"]);
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "it passes:\n{said}");
-    assert!(said.contains("LogStorage promise ") && said.contains("(Durable)"), "{said}");
+    let output_text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "it passes:\n{output_text}");
+    assert!(output_text.contains("LogStorage promise ") && output_text.contains("(Durable)"), "{output_text}");
 }

@@ -18,15 +18,15 @@ const MEMBERS_WANTED: u8 = 16;
 const MEMBERS: u8 = 17;
 
 /// Advances node 4, which waits to be added, to second `at`. Returns the kinds of its outgoing frames, and its actions.
-fn carry_on<E: Engine>(trio: &mut Trio<E>, at: u64) -> (Vec<u8>, Vec<Action>) {
+fn advance_fourth<E: Engine>(trio: &mut Trio<E>, at: u64) -> (Vec<u8>, Vec<Action>) {
     let replica = trio.replica_mut(4);
     replica.advance(Time::ZERO + Duration::from_secs(at), LogTime::ZERO);
     let out = std::mem::take(replica.outputs());
     (out.frames.iter().map(|sent| kind(&sent.frame)).collect(), out.actions)
 }
 
-fn hear<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, said: &[u8]) {
-    let head = [&[kind][..], &2_u128.to_le_bytes(), said].concat();
+fn receive_from_node_2<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, contents: &[u8]) {
+    let head = [&[kind][..], &2_u128.to_le_bytes(), contents].concat();
     let frame = Frame { head: head.into(), body: Bytes::new() };
     trio.replica_mut(4).receive(Time::ZERO + Duration::from_secs(at), NodeId(2), frame);
 }
@@ -36,23 +36,23 @@ fn hear<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, said: &[u8]) {
 pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     let mut trio = Trio::<E>::new(2100);
     trio.start_fourth(false);
-    carry_on(&mut trio, 1);
+    advance_fourth(&mut trio, 1);
     let (address, calls, refusal) = ("two:7000".into(), true, None);
     let two = PeerConnection { peer: NodeId(2), address, reach: ConnectionState::Open, calls, refusal };
     trio.replica_mut(4).connections_changed(Time::ZERO + Duration::from_secs(2), &[two]);
     for at in [2, 10, 20] {
-        assert_eq!(carry_on(&mut trio, at).0, [VERSION], "{}: as long as it hears nothing", E::NAME);
+        assert_eq!(advance_fourth(&mut trio, at).0, [VERSION], "{}: until the member responds", E::NAME);
     }
-    hear(&mut trio, 21, VERSION, &[b"version of node:", &[2][..], &[0; 16]].concat());
-    assert_eq!(carry_on(&mut trio, 21).0, [MEMBERS_WANTED], "{}", E::NAME);
+    receive_from_node_2(&mut trio, 21, VERSION, &[b"version of node:", &[2][..], &[0; 16]].concat());
+    assert_eq!(advance_fourth(&mut trio, 21).0, [MEMBERS_WANTED], "{}", E::NAME);
 
     let places = [(1, "one:7000"), (2, "elsewhere:7000"), (4, "four:7000")];
     let members = Membership::of_voters([1, 2, 3, 4].map(NodeId)).unwrap();
     let members = places
         .into_iter()
         .fold(members, |members, (node, address)| members.with_address(NodeId(node), address).unwrap());
-    hear(&mut trio, 22, MEMBERS, &members.encode());
-    let dialled = carry_on(&mut trio, 22).1;
+    receive_from_node_2(&mut trio, 22, MEMBERS, &members.encode());
+    let dialled = advance_fourth(&mut trio, 22).1;
     assert_eq!(
         dialled,
         [Action::SetAddress(NodeId(1), Some("one:7000".to_owned()))],
@@ -60,10 +60,10 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     );
 }
 
-type Places = [&'static str; 3];
+type Addresses = [&'static str; 3];
 
 /// Reports to all 3 nodes that they were started with the addresses `at`, and are connected to each other there.
-fn meet<E: Engine>(trio: &mut Trio<E>, at: Places) {
+fn connect_at<E: Engine>(trio: &mut Trio<E>, at: Addresses) {
     for id in 1..=3 {
         let others = (1..=3).filter(|other| *other != id).map(|other| PeerConnection {
             peer: NodeId(other),
@@ -74,7 +74,7 @@ fn meet<E: Engine>(trio: &mut Trio<E>, at: Places) {
         });
         let others: Vec<_> = others.collect();
         for other in &others {
-            trio.lose(id, other.peer.0);
+            trio.report_unreachable(id, other.peer.0);
         }
         let replica = trio.replica_mut(id);
         replica.advertise(Some(at[id as usize - 1].to_owned()));
@@ -93,12 +93,12 @@ fn logged<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     let last = written(trio);
     trio.pass(Duration::from_secs(40));
     assert_eq!(written(trio), last, "{}: an idle cluster writes nothing of them", E::NAME);
-    let said = |id: u64| {
+    let contents = |id: u64| {
         let members = trio.replica(id).engine().membership();
         (1..=3).map(|node| members.address(NodeId(node)).unwrap_or_default().to_owned()).collect::<Vec<_>>()
     };
-    assert_eq!((said(2), said(3)), (said(1), said(1)), "{}", E::NAME);
-    (said(1), last)
+    assert_eq!((contents(2), contents(3)), (contents(1), contents(1)), "{}", E::NAME);
+    (contents(1), last)
 }
 
 /// Restarts each node from its disk.
@@ -110,20 +110,20 @@ fn restart_all<E: Engine>(trio: &mut Trio<E>) {
 }
 
 pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
-    const FIRST: Places = ["one:7000", "two:7000", "three:7000"];
-    const ANNOUNCED: Places = ["one:7000", "new:7000", "three:7000"];
-    const CHANGED: Places = ["two:7000", "one:7000", "three:7000"];
+    const FIRST: Addresses = ["one:7000", "two:7000", "three:7000"];
+    const ANNOUNCED: Addresses = ["one:7000", "new:7000", "three:7000"];
+    const CHANGED: Addresses = ["two:7000", "one:7000", "three:7000"];
     let mut trio = Trio::<E>::new(2200);
     assert_eq!(logged(&mut trio).0, ["", "", ""]);
-    meet(&mut trio, FIRST);
+    connect_at(&mut trio, FIRST);
     let (known, written) = logged(&mut trio);
     assert_eq!(known, FIRST, "{}: as they were started", E::NAME);
-    meet(&mut trio, FIRST);
+    connect_at(&mut trio, FIRST);
     assert_eq!(logged(&mut trio), (known, written), "{}: once", E::NAME);
 
     let node = NodeId(2);
     for asked in [1, 2, 3] {
-        trio.carry_out(asked, AdminRequest::SetAddress { node, address: "new:7000".to_owned() });
+        trio.execute(asked, AdminRequest::SetAddress { node, address: "new:7000".to_owned() });
     }
     for _ in 0..3 {
         assert_eq!(logged(&mut trio).0, ANNOUNCED, "{}", E::NAME);
@@ -131,17 +131,17 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
         trio.pass(Duration::from_secs(1));
         restart_all(&mut trio);
         trio.pass(Duration::from_secs(10));
-        meet(&mut trio, FIRST);
+        connect_at(&mut trio, FIRST);
     }
     let before = logged(&mut trio);
     assert_eq!(before.0, ANNOUNCED, "{}: it is restarted, and has not moved yet", E::NAME);
-    meet(&mut trio, ANNOUNCED);
+    connect_at(&mut trio, ANNOUNCED);
     assert_eq!(logged(&mut trio).0, ANNOUNCED);
     // Node 2 has reached the announced address, so its later reports count as new moves.
-    meet(&mut trio, FIRST);
-    assert_eq!(logged(&mut trio).0, FIRST, "{}: back, and nobody had to say so", E::NAME);
+    connect_at(&mut trio, FIRST);
+    assert_eq!(logged(&mut trio).0, FIRST, "{}: the move back needs no admin request", E::NAME);
     // Nodes 1 and 2 swap addresses.
-    meet(&mut trio, CHANGED);
+    connect_at(&mut trio, CHANGED);
     assert_eq!(logged(&mut trio).0, CHANGED, "{}", E::NAME);
 }
 
@@ -151,17 +151,17 @@ pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     let (_, written) = logged(&mut trio);
     let at = ["one:7000", "two:7000", "three:7000"];
     trio.with_copies(VERSION, 0, |trio| {
-        meet(trio, at);
+        connect_at(trio, at);
         assert_eq!(logged(trio), (vec![String::new(); 3], written), "{}", E::NAME);
     });
-    meet(&mut trio, at);
+    connect_at(&mut trio, at);
     assert_eq!(logged(&mut trio).0, at, "{}: it was upgraded", E::NAME);
 }
 
 /// A proxy or NAT shows 2 members under 1 address. Connections to one of these members would reach the other.
 pub(crate) fn shared_address_is_logged_for_one_member_only<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
-    meet(&mut trio, ["one:7000", "one:7000", "three:7000"]);
+    connect_at(&mut trio, ["one:7000", "one:7000", "three:7000"]);
     let mut known = logged(&mut trio).0;
     known.sort();
     assert_eq!(known, ["", "one:7000", "three:7000"], "{}", E::NAME);

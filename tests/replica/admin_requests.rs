@@ -9,10 +9,10 @@ use quorate::{Error, NodeId};
 use crate::pair::Pair;
 use crate::trio::{STEP, Trio};
 
-const ERRAND: u8 = 8;
-const ERRAND_ENDED: u8 = 9;
+const ADMIN_REQUEST: u8 = 8;
+const ADMIN_RESPONSE: u8 = 9;
 /// The time for a retry: 1 election timeout to detect the lost frame, plus a margin to complete the request.
-const GOOD_TIME: Duration = Duration::from_secs(3);
+const RETRY_TIME: Duration = Duration::from_secs(3);
 
 fn add(node: u64) -> AdminRequest {
     AdminRequest::AddLearner { node: NodeId(node), address: format!("there:{node}") }
@@ -31,29 +31,29 @@ fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
 pub(crate) fn lost_admin_request_is_retried<
     E: Engine,
 >() {
-    let mut pair = ask_and_lose::<E>(1, ERRAND);
-    pair.pass(GOOD_TIME);
+    let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
+    pair.pass(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
     assert!(pair.follower.engine().membership().contains(NodeId(4)));
 }
 
 /// The change is applied but the response is lost. The leader resends the response, and does not repeat the change.
 pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
-    let mut pair = ask_and_lose::<E>(2, ERRAND_ENDED);
+    let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     let last = pair.leader.standing().last;
     assert!(pair.leader.engine().membership().contains(NodeId(4)), "the change itself is made");
-    pair.pass(GOOD_TIME);
+    pair.pass(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
     assert_eq!(pair.leader.standing().last, last, "nothing more went into the log");
 }
 
 /// A later request arrives although an earlier request was lost. The retry of the earlier request is not mistaken for a duplicate.
 pub(crate) fn overtaken_admin_request_is_still_executed<E: Engine>() {
-    let mut pair = ask_and_lose::<E>(1, ERRAND);
+    let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
     pair.follower.administer(pair.now, add(5), 2);
     pair.run(8);
     assert_eq!(pair.administered, [(2, Ok(()))]);
-    pair.pass(GOOD_TIME);
+    pair.pass(RETRY_TIME);
     assert_eq!(pair.administered, [(2, Ok(())), (1, Ok(()))]);
     let membership = pair.follower.engine().membership();
     assert!(membership.contains(NodeId(4)) && membership.contains(NodeId(5)));
@@ -63,11 +63,11 @@ pub(crate) fn overtaken_admin_request_is_still_executed<E: Engine>() {
 pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.follower.administer(pair.now, AdminRequest::Promote { node: NodeId(4) }, 1);
-    let lost = pair.hold_back(|pair| pair.run(8), NodeId(2), ERRAND_ENDED);
+    let lost = pair.hold_back(|pair| pair.run(8), NodeId(2), ADMIN_RESPONSE);
     assert_eq!(lost.len(), 1);
     pair.leader.administer(pair.now, add(4), 2);
     pair.run(8);
-    pair.pass(GOOD_TIME);
+    pair.pass(RETRY_TIME);
     let [(2, Ok(())), (1, Err(Error::Refused { reason }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);
     };
@@ -76,9 +76,9 @@ pub(crate) fn lost_admin_refusal_is_resent<E: Engine>() {
 
 /// No leader is reachable, so the request ends after the request timeout and not after the membership timeout.
 pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
-    let mut pair = ask_and_lose::<E>(2, ERRAND_ENDED);
+    let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     pair.apply_all();
-    pair.parted = true;
+    pair.is_partitioned = true;
     pair.pass(Duration::from_secs(10));
     let [(1, Err(error @ Error::OutcomeUnknown { reason }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);
@@ -139,10 +139,10 @@ pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
         let [failed, healthy] = [leader % 3 + 1, (leader + 1) % 3 + 1];
         trio.connect(&[leader, healthy]);
         trio.ask(if asks_leader { leader } else { healthy }, remove(healthy));
-        trio.pass(GOOD_TIME);
+        trio.pass(RETRY_TIME);
         assert!(refusal(&trio).contains(&format!("node {failed} does not answer")), "{}", refusal(&trio));
         trio.decide(leader, 2);
-        trio.carry_out(leader, remove(failed));
+        trio.execute(leader, remove(failed));
     }
 }
 
@@ -169,7 +169,7 @@ pub(crate) fn removal_with_lost_probes_succeeds_on_retry<E: Engine>() {
     trio.ask(leader, remove(leader % 3 + 1));
     assert!(trio.with_copies(CLOCK_READING, 0, |trio| trio.pass(STEP * 10)) > 0);
     assert_eq!(trio.last_administered(), None);
-    trio.pass(GOOD_TIME);
+    trio.pass(RETRY_TIME);
     assert_eq!(trio.last_administered(), Some(&Ok(())));
 }
 
@@ -177,7 +177,7 @@ pub(crate) fn removal_with_lost_probes_succeeds_on_retry<E: Engine>() {
 pub(crate) fn promotion_of_a_failed_learner_that_the_quorum_needs_is_refused<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::led();
     trio.start_fourth(false);
-    trio.carry_out(leader, add(4));
+    trio.execute(leader, add(4));
     trio.connect(&[leader, leader % 3 + 1]);
     trio.ask(leader, AdminRequest::Promote { node: NodeId(4) });
     trio.pass(Duration::from_secs(11));

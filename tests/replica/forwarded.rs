@@ -12,7 +12,7 @@ use quorate::storage::SessionOp;
 use quorate::{ApplyContext, Error, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-use crate::trio::{STEP, Trio, WORD};
+use crate::trio::{STEP, Trio, HANDSHAKE};
 
 const FORWARD: u8 = 2;
 const FORWARD_REFUSED: u8 = 3;
@@ -75,12 +75,12 @@ pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
 }
 
 /// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence number on 2 nodes apply it once.
-fn asked_again<E: Engine>(mut trio: Trio<E>, follower: u64, op: SessionOp, before: usize) {
+fn assert_retry_applies_once<E: Engine>(mut trio: Trio<E>, follower: u64, op: SessionOp, before: usize) {
     let ended = trio.failure(7);
     assert!(matches!(ended, Some(Error::OutcomeUnknown { .. })), "{}: {ended:?}", E::NAME);
     trio.connect(&[1, 2, 3]);
     trio.pass(LONG);
-    assert_eq!(effects(&trio, 7).0, [before; 3], "{}: nothing goes again unasked", E::NAME);
+    assert_eq!(effects(&trio, 7).0, [before; 3], "{}: the node does not retry on its own", E::NAME);
     for (id, ticket) in [(follower, 8), (follower % 3 + 1, 9)] {
         trio.propose_in_session(id, op, 7, ticket);
         trio.pass(LONG);
@@ -97,24 +97,24 @@ pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
         trio.pass(LONG);
     });
     assert_eq!(lost, 1, "{}", E::NAME);
-    asked_again(trio, follower, op, 0);
+    assert_retry_applies_once(trio, follower, op, 0);
 }
 
 /// The other members commit the command, and the follower receives no messages.
 pub(crate) fn forward_with_lost_response_is_applied_once<E: Engine>() {
     let (mut trio, _, follower, session) = led::<E>();
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
-    trio.deafen(follower);
+    trio.drop_incoming(follower);
     trio.propose_in_session(follower, op, 7, 7);
     trio.pass(LONG);
-    asked_again(trio, follower, op, 1);
+    assert_retry_applies_once(trio, follower, op, 1);
 }
 
 /// A leader that has stepped down refuses a forwarded proposal. The refusal is duplicated or lost.
 pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
     for copies in [0, 2] {
         let (mut trio, leader, follower, _) = led::<E>();
-        trio.deafen(leader);
+        trio.drop_incoming(leader);
         while trio.replica(leader).standing().role == Role::Leader {
             trio.pass(Duration::from_millis(20));
         }
@@ -135,7 +135,7 @@ pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
 pub(crate) fn unsent_proposal_waits_for_next_leader<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.connect(&[follower, follower % 3 + 1]);
-    trio.lose(follower, leader);
+    trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
     trio.pass(LONG);
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
@@ -145,7 +145,7 @@ pub(crate) fn unsent_proposal_waits_for_next_leader<E: Engine>() {
 pub(crate) fn unsent_proposal_without_leader_fails_without_effect<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
     trio.connect(&[]);
-    trio.lose(follower, leader);
+    trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
     trio.pass(LONG);
     assert!(matches!(trio.failure(7), Some(Error::NoLeader { .. })), "{}: {:?}", E::NAME, trio.failure(7));
@@ -154,7 +154,7 @@ pub(crate) fn unsent_proposal_without_leader_fails_without_effect<E: Engine>() {
 /// Not every transport reports that a connection is back.
 pub(crate) fn forwarding_resumes_on_message_from_leader<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
-    trio.lose(follower, leader);
+    trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
     trio.pass(Duration::from_secs(1));
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
@@ -190,7 +190,7 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
 /// The member has not learned of its removal, and still forwards to the leader.
 pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
     let (mut trio, leader, follower, _) = led::<E>();
-    trio.deafen(follower);
+    trio.drop_incoming(follower);
     trio.ask(leader, AdminRequest::Remove { node: NodeId(follower) });
     while trio.replica(leader).engine().membership().contains(NodeId(follower)) {
         trio.pass(STEP);
@@ -216,7 +216,7 @@ pub(crate) fn proposal_that_overtakes_the_handshake_is_retried<E: Engine>() {
         trio.now = trio.now + Duration::from_millis(1);
         trio.round();
     }
-    let lost = trio.with_copies(WORD, 0, |trio| {
+    let lost = trio.with_copies(HANDSHAKE, 0, |trio| {
         trio.pass_until(|trio| trio.leader_of(4) == leader);
         trio.propose(4, 7);
         trio.pass(5 * STEP);

@@ -39,7 +39,7 @@ pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() 
 }
 
 /// Applies `trouble` to the leader of 3 nodes, waits until the leader steps down, and returns the cause that it reports.
-fn why_it_ends<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
+fn step_down_cause<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
     let (mut trio, leader) = Trio::<E>::led();
     let led = trio.replica(leader).standing().generation;
     trouble(&mut trio, leader);
@@ -49,12 +49,12 @@ fn why_it_ends<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static s
 
 pub(crate) fn leader_stepping_down_reports_disk_or_quorum<E: Engine>() {
     let is_alone = |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
-    assert_eq!(why_it_ends(is_alone), "it lost contact with a quorum");
+    assert_eq!(step_down_cause(is_alone), "it lost contact with a quorum");
     let hangs = |trio: &mut Trio<E>, leader: u64| {
         trio.stall(leader);
         trio.propose(leader, 10);
     };
-    assert_eq!(why_it_ends(hangs), "its disk does not answer");
+    assert_eq!(step_down_cause(hangs), "its disk does not answer");
 }
 
 pub(crate) fn suspended_leader_reports_higher_term<E: Engine>() {
@@ -64,5 +64,5 @@ pub(crate) fn suspended_leader_reports_higher_term<E: Engine>() {
         trio.pass_until(|trio| (1..=3).any(|id| id != leader && leads(trio, id)));
         trio.suspended = None;
     };
-    assert_eq!(why_it_ends(suspended), "it saw a higher term or ballot");
+    assert_eq!(step_down_cause(suspended), "it saw a higher term or ballot");
 }

@@ -82,11 +82,11 @@ pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
 /// A leader that has stepped down in its own term refuses forwarded commands, while its follower still considers it the leader.
 pub(crate) fn refused_proposal_is_retried_with_backoff<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    pair.deaf = true;
+    pair.drops_incoming = true;
     while pair.leader.standing().role == Role::Leader {
         pair.pass(Duration::from_millis(20));
     }
-    pair.deaf = false;
+    pair.drops_incoming = false;
     assert_eq!(pair.follower.standing().leader, Some(NodeId(1)), "the follower does not know yet");
     pair.follower.propose(pair.now, Bytes::from_static(b"w"), 1);
     pair.forwards = 0;
@@ -185,8 +185,8 @@ pub(crate) fn deferred_commit_index_is_piggybacked_or_flushed<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     let commits = |pair: &Pair<E>| (pair.leader.standing().commit, pair.follower.standing().commit);
     pair.run(8);
-    let (before, told) = commits(&pair);
-    assert_eq!(before, told);
+    let (before, follower_commit) = commits(&pair);
+    assert_eq!(before, follower_commit);
 
     pair.leader.defer_commit_notice(true);
     for count in 1..=3 {

@@ -14,7 +14,7 @@ fn led() -> (Trio<Raft>, u64, [u64; 2]) {
 }
 
 /// Starts a cluster in which both followers have received an entry, and the disk of the first follower is stalled.
-fn with_a_write_under_way() -> (Trio<Raft>, u64, [u64; 2]) {
+fn with_write_in_flight() -> (Trio<Raft>, u64, [u64; 2]) {
     let (mut trio, leader, followers) = led();
     trio.stall(followers[0]);
     trio.propose(leader, 2);
@@ -28,21 +28,21 @@ fn with_a_write_under_way() -> (Trio<Raft>, u64, [u64; 2]) {
 /// acknowledgement is never sent.
 #[test]
 fn pending_acknowledgement_is_dropped_in_new_term() {
-    let (mut trio, leader, followers) = with_a_write_under_way();
+    let (mut trio, leader, followers) = with_write_in_flight();
     trio.connect(&followers);
     let round = |trio: &Trio<Raft>| trio.replica(followers[0]).standing().generation.round;
     let term = round(&trio);
     trio.pass_until(|trio| round(trio) > term);
-    let told = trio.end_stall();
-    assert!(!told.contains(&leader), "it acknowledges to the leader of a term that is over");
+    let receivers = trio.end_stall();
+    assert!(!receivers.contains(&leader), "it acknowledges to the leader of a term that is over");
 }
 
 /// Within the same term, the acknowledgement is sent once the write is durable.
 #[test]
 fn pending_acknowledgement_is_sent_once_durable() {
-    let (mut trio, leader, _) = with_a_write_under_way();
-    let told = trio.end_stall();
-    assert!(told.contains(&leader), "the leader gets the acknowledgement: {told:?}");
+    let (mut trio, leader, _) = with_write_in_flight();
+    let receivers = trio.end_stall();
+    assert!(receivers.contains(&leader), "the leader gets the acknowledgement: {receivers:?}");
 }
 
 /// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are freed from the cache.

@@ -41,9 +41,9 @@ pub(crate) struct Pair<E: Engine> {
     pub(crate) follower: SteppedReplica<E>,
     pub(crate) now: Time,
     /// True if frames to the leader are dropped.
-    pub(crate) deaf: bool,
+    pub(crate) drops_incoming: bool,
     /// True if all frames are dropped.
-    pub(crate) parted: bool,
+    pub(crate) is_partitioned: bool,
     /// The tickets of the reads that are ready to execute, on either node.
     pub(crate) reads: Vec<u8>,
     pub(crate) failed_reads: Vec<(u8, Error)>,
@@ -73,8 +73,8 @@ impl<E: Engine> Pair<E> {
             leader: member(1, 3, None),
             follower: member(2, 3, None),
             now: Time::ZERO + Duration::from_secs(3),
-            deaf: false,
-            parted: false,
+            drops_incoming: false,
+            is_partitioned: false,
             reads: Vec::new(),
             failed_reads: Vec::new(),
             failed: Vec::new(),
@@ -148,7 +148,7 @@ impl<E: Engine> Pair<E> {
     /// Polls node `id` until it has no more log writes.
     fn step(&mut self, id: NodeId, now: Time) {
         for _ in 0..4 {
-            let mut out = self.member(id).turn(now, LogTime::ZERO, false);
+            let mut out = self.member(id).poll(now, LogTime::ZERO, false);
             self.reads.append(&mut out.reads);
             self.failed_reads.append(&mut out.failed_reads);
             self.failed.append(&mut out.failed);
@@ -159,7 +159,7 @@ impl<E: Engine> Pair<E> {
                     _ => {}
                 }
             }
-            self.carry(id, out.frames);
+            self.deliver(id, out.frames);
             if id == LEADER {
                 self.applying.append(&mut out.apply);
             }
@@ -173,13 +173,13 @@ impl<E: Engine> Pair<E> {
         if id == LEADER { &mut self.leader } else { &mut self.follower }
     }
 
-    fn carry(&mut self, from: NodeId, frames: Vec<OutgoingFrame>) {
+    fn deliver(&mut self, from: NodeId, frames: Vec<OutgoingFrame>) {
         for OutgoingFrame { to, frame, .. } in frames {
             let kind = kind(&frame);
             self.forwards += usize::from(kind == FORWARD);
             if self.holding == Some((to, kind)) {
                 self.held.push(frame);
-            } else if to != NodeId(3) && !self.parted && !(self.deaf && to == NodeId(1)) {
+            } else if to != NodeId(3) && !self.is_partitioned && !(self.drops_incoming && to == NodeId(1)) {
                 let now = self.now;
                 self.member(to).receive(now, from, frame);
             }

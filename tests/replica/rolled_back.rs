@@ -105,5 +105,5 @@ pub(crate) fn restarts_and_replayed_reports_stop_no_node<E: Engine>() {
     assert!(reports.len() > 8, "{}: {} reports were replayed", E::NAME, reports.len());
     trio.propose(leader, 9);
     trio.pass(Duration::from_secs(3));
-    assert!(trio.is_answered(9), "{}: a witness still doubts", E::NAME);
+    assert!(trio.is_answered(9), "{}: a witness still suspects a rollback", E::NAME);
 }

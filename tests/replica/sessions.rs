@@ -13,20 +13,20 @@ use crate::pair::member;
 use crate::stepped::SteppedReplica;
 
 /// A single-node cluster with a wall clock and a real [`Applier`].
-struct Alone<E: Engine> {
+struct SingleNode<E: Engine> {
     replica: SteppedReplica<E>,
     applier: Applier<Sum>,
     now: Time,
 }
 
-impl<E: Engine> Alone<E> {
+impl<E: Engine> SingleNode<E> {
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
             self.now = self.now + Duration::from_millis(500);
             let wall = LogTime(1_793_491_200_000 + self.now.0 / 1_000_000);
             for _ in 0..4 {
-                for work in self.replica.turn(self.now, wall, false).apply {
+                for work in self.replica.poll(self.now, wall, false).apply {
                     let ApplyWork::Entry { entry, .. } = work else { continue };
                     self.applier.apply(&entry, drop).unwrap();
                     self.replica.applied(entry.index);
@@ -46,7 +46,7 @@ impl<E: Engine> Alone<E> {
 pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
     let replica = member::<E>(1, 1, None);
     let applier = Applier::new(Sum::default(), replica.engine().membership().clone());
-    let mut alone = Alone { replica, applier, now: Time::ZERO };
+    let mut alone = SingleNode { replica, applier, now: Time::ZERO };
     alone.pass(Duration::from_secs(5));
     let before = alone.log_size();
     for idle_max_ms in [10_000, 20_000, 30_000] {

@@ -10,12 +10,12 @@ use quorate::machine::Index;
 use crate::pair::{Pair, mark, member};
 
 /// Returns the number of snapshots that the leader has requested from its state machine.
-fn told<E: Engine>(pair: &Pair<E>) -> usize {
+fn snapshots_requested<E: Engine>(pair: &Pair<E>) -> usize {
     pair.applying.iter().filter(|work| matches!(work, ApplyWork::Snapshot)).count()
 }
 
 /// Returns the index of the last entry that the leader has passed to its state machine.
-fn given<E: Engine>(pair: &Pair<E>) -> Index {
+fn last_entry_passed<E: Engine>(pair: &Pair<E>) -> Index {
     let index = |work: &ApplyWork<u8>| match work {
         ApplyWork::Entry { entry, .. } => Some(entry.index),
         _ => None,
@@ -26,28 +26,28 @@ fn given<E: Engine>(pair: &Pair<E>) -> Index {
 pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.write(0);
-    let first = given(&pair);
+    let first = last_entry_passed(&pair);
     pair.leader.take_snapshot(1);
     pair.run(8);
-    assert_eq!((told(&pair), &pair.snapshots[..]), (1, &[][..]), "it is being taken");
+    assert_eq!((snapshots_requested(&pair), &pair.snapshots[..]), (1, &[][..]), "it is being taken");
     // Request snapshots again after another write. Only 1 snapshot runs at a time, and the first does not cover that write.
     pair.write(0);
-    let second = given(&pair);
+    let second = last_entry_passed(&pair);
     assert!(second > first);
     pair.leader.take_snapshot(2);
     pair.leader.take_snapshot(3);
     pair.run(8);
-    assert_eq!(told(&pair), 1);
+    assert_eq!(snapshots_requested(&pair), 1);
     pair.leader.snapshot_taken(pair.now, Ok(mark(first.0)));
     pair.run(8);
-    assert_eq!((told(&pair), &pair.snapshots[..]), (2, &[(1, Ok(first))][..]));
+    assert_eq!((snapshots_requested(&pair), &pair.snapshots[..]), (2, &[(1, Ok(first))][..]));
     pair.leader.snapshot_taken(pair.now, Ok(mark(second.0)));
     pair.run(8);
     assert_eq!(pair.snapshots[1..], [(2, Ok(second)), (3, Ok(second))], "one was enough for both");
     // The newest snapshot covers all entries, so the request completes without a new snapshot.
     pair.leader.take_snapshot(4);
     pair.pass(Duration::from_secs(1));
-    assert_eq!((told(&pair), &pair.snapshots[3..]), (2, &[(4, Ok(second))][..]));
+    assert_eq!((snapshots_requested(&pair), &pair.snapshots[3..]), (2, &[(4, Ok(second))][..]));
 }
 
 pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
@@ -59,10 +59,10 @@ pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
     pair.pass(Duration::from_secs(1));
     let reason = "a snapshot could not be taken: the disk is on fire".to_owned();
     assert_eq!(pair.snapshots, [(1, Err(Error::Refused { reason }))]);
-    assert_eq!(told(&pair), 1, "nobody wants one any more");
+    assert_eq!(snapshots_requested(&pair), 1, "no request is pending");
     pair.leader.take_snapshot(2);
     pair.run(8);
-    assert_eq!(told(&pair), 2, "but may ask again");
+    assert_eq!(snapshots_requested(&pair), 2, "but may ask again");
     pair.leader.stop("the test stopped it".to_owned());
     pair.run(1);
     assert_eq!(pair.snapshots[1..], [(2, Err(Error::Stopped { cause: "the test stopped it".into() }))]);

@@ -18,7 +18,7 @@ use testkit::protocol::EngineDisk;
 type Snapshot = (SnapshotMark, Vec<u8>);
 
 /// The number of chunks in which a snapshot is sent.
-const PIECES: usize = 4;
+const CHUNKS: usize = 4;
 
 /// The state of a node that survives a restart.
 #[derive(Clone, Default)]
@@ -81,7 +81,7 @@ impl<E: Engine> SteppedReplica<E> {
     }
 
     /// Advances the replica, and returns its outputs. Its writes are durable on return, unless `is_stalled`.
-    pub(crate) fn turn(&mut self, now: Time, wall: LogTime, is_stalled: bool) -> Outputs<u8, u8> {
+    pub(crate) fn poll(&mut self, now: Time, wall: LogTime, is_stalled: bool) -> Outputs<u8, u8> {
         self.replica.advance(now, wall);
         let out = std::mem::take(self.replica.outputs());
         if let Some((seq, batch)) = out.write.clone() {
@@ -127,7 +127,7 @@ impl<E: Engine> SteppedReplica<E> {
         self.replica.loaded(now, load, Ok(entries));
     }
 
-    pub(crate) fn read_piece(&mut self, now: Time, read: &ChunkRead) {
+    pub(crate) fn read_chunk(&mut self, now: Time, read: &ChunkRead) {
         // A transfer keeps the snapshot with which it started, even if a newer snapshot is taken.
         if read.index.is_none() {
             let newest = self.store.snapshot.clone().expect("what is compacted is in a snapshot");
@@ -135,13 +135,13 @@ impl<E: Engine> SteppedReplica<E> {
         }
         let (mark, state) = &self.sending[&read.to];
         let (from, total) = (read.offset as usize, state.len());
-        let upto = (from + total.div_ceil(PIECES)).min(total);
+        let upto = (from + total.div_ceil(CHUNKS)).min(total);
         let bytes = Bytes::copy_from_slice(&state[from..upto]);
         let chunk = Chunk { mark: mark.clone(), total: total as u64, offset: read.offset, bytes };
         self.replica.chunk_read(now, read.to, Ok(chunk));
     }
 
-    pub(crate) fn write_piece(&mut self, now: Time, write: ChunkWrite) {
+    pub(crate) fn write_chunk(&mut self, now: Time, write: ChunkWrite) {
         let ChunkWrite { from, chunk: Chunk { mark, total, offset, bytes }, .. } = write;
         let held = self.receiving.entry(from).or_default();
         held.truncate(offset as usize);

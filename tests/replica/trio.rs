@@ -22,20 +22,20 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) now: Time,
     /// The disconnected nodes.
     cut: BTreeSet<u64>,
-    /// The nodes that receive only [`INTRODUCTION`] frames.
-    deaf: BTreeSet<u64>,
+    /// The nodes that receive only [`STORE_QUERY`] frames.
+    drops_incoming: BTreeSet<u64>,
     /// A frame kind, and how many copies of each such frame arrive. Other frames arrive once.
     copies: Option<(u8, usize)>,
     /// The number of frames that matched `copies`.
-    concerned: usize,
+    matched: usize,
     /// The node whose disk is stalled.
     stalled: Option<u64>,
     /// The suspended node. Frames to it are queued.
     pub(crate) suspended: Option<u64>,
     /// The network delay of a snapshot chunk.
-    piece_takes: Duration,
+    chunk_delay: Duration,
     /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender, receiver, frame.
-    pieces: Vec<(Time, u64, u64, Frame)>,
+    delayed: Vec<(Time, u64, u64, Frame)>,
     config: NodeConfig,
 /// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
@@ -52,41 +52,41 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) recorded: Option<Vec<(u64, u64, Frame)>>,
 }
 
-const INTRODUCTION: u8 = 10;
+const STORE_QUERY: u8 = 10;
 /// The frame kind of the handshake messages, including a verdict on a store.
-pub(crate) const WORD: u8 = 11;
+pub(crate) const HANDSHAKE: u8 = 11;
 const KNOWN_BY: u8 = 2;
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 
 impl<E: Engine> Trio<E> {
     /// Starts nodes 1, 2 and 3 on new disks. Store IDs start after `store_base`, which distinguishes the disks of different trios.
-    pub(crate) fn new(numbered: u128) -> Self {
-        Self::with_config(numbered, NodeConfig::default())
+    pub(crate) fn new(store_base: u128) -> Self {
+        Self::with_config(store_base, NodeConfig::default())
     }
 
     /// Starts nodes 1, 2 and 3 on new disks, with this configuration.
-    pub(crate) fn with_config(numbered: u128, config: NodeConfig) -> Self {
+    pub(crate) fn with_config(store_base: u128, config: NodeConfig) -> Self {
         let mut trio = Self {
             members: BTreeMap::new(),
             now: Time::ZERO + STEP,
             cut: BTreeSet::new(),
-            deaf: BTreeSet::new(),
+            drops_incoming: BTreeSet::new(),
             copies: None,
-            concerned: 0,
+            matched: 0,
             stalled: None,
             suspended: None,
-            piece_takes: Duration::ZERO,
-            pieces: Vec::new(),
+            chunk_delay: Duration::ZERO,
+            delayed: Vec::new(),
             config,
             answered: BTreeSet::new(),
             reads: 0,
             failed: BTreeMap::new(),
             administered: Vec::new(),
-            disks: numbered,
+            disks: store_base,
             may_stop: false,
             recorded: None,
         };
-        (1..=3).for_each(|id| trio.start_anew(id));
+        (1..=3).for_each(|id| trio.start_on_new_disk(id));
         trio
     }
 
@@ -99,7 +99,7 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Starts node `id` on a new disk, in place of any earlier node with that ID.
-    pub(crate) fn start_anew(&mut self, id: u64) {
+    pub(crate) fn start_on_new_disk(&mut self, id: u64) {
         self.start_among(id, &[1, 2, 3]);
     }
 
@@ -156,11 +156,11 @@ impl<E: Engine> Trio<E> {
     /// Connects the nodes `ids` to each other, and disconnects all other nodes.
     pub(crate) fn connect(&mut self, ids: &[u64]) {
         self.cut = self.members.keys().filter(|id| !ids.contains(id)).copied().collect();
-        self.deaf.clear();
+        self.drops_incoming.clear();
     }
 
     /// Reports to node `id` that `peer` is unreachable.
-    pub(crate) fn lose(&mut self, id: u64, peer: u64) {
+    pub(crate) fn report_unreachable(&mut self, id: u64, peer: u64) {
         let now = self.now;
         self.replica_mut(id).arrival(now, LogTime::ZERO, TransportEvent::Unreachable(NodeId(peer)));
     }
@@ -178,20 +178,20 @@ impl<E: Engine> Trio<E> {
     /// Completes the writes of the stalled disk. Returns the receivers of the messages that its node sends as a result.
     #[cfg(feature = "raft")]
     pub(crate) fn end_stall(&mut self) -> Vec<u64> {
-        let id = self.stalled.take().expect("a disk does nothing");
-        let before = self.turn(id);
+        let id = self.stalled.take().expect("a disk is stalled");
+        let before = self.poll(id);
         self.deliver(id, before);
-        self.turn(id).iter().map(|sent| sent.to.0).collect()
+        self.poll(id).iter().map(|sent| sent.to.0).collect()
     }
 
     /// Delays each further snapshot chunk by `chunk_delay`.
-    pub(crate) fn slow_down_snapshots(&mut self, piece_takes: Duration) {
-        self.piece_takes = piece_takes;
+    pub(crate) fn slow_down_snapshots(&mut self, chunk_delay: Duration) {
+        self.chunk_delay = chunk_delay;
     }
 
     /// Drops all frames to node `id` except store queries.
-    pub(crate) fn deafen(&mut self, id: u64) {
-        self.deaf.insert(id);
+    pub(crate) fn drop_incoming(&mut self, id: u64) {
+        self.drops_incoming.insert(id);
     }
 
     /// Runs `during`, and delivers each frame of `kind` `copies` times. Returns the number of such frames.
@@ -199,19 +199,19 @@ impl<E: Engine> Trio<E> {
         self.copies = Some((kind, copies));
         during(self);
         self.copies = None;
-        std::mem::take(&mut self.concerned)
+        std::mem::take(&mut self.matched)
     }
 
     /// Delivers a message from node 4, which is not an initial member, confirming that the store of node `id` is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
         let own = self.disk(id).id.0.to_le_bytes();
-        let head = [&[WORD][..], &4_u128.to_le_bytes(), &own, &[KNOWN_BY], &own].concat();
+        let head = [&[HANDSHAKE][..], &4_u128.to_le_bytes(), &own, &[KNOWN_BY], &own].concat();
         self.arrive(4, id, Frame { head: head.into(), body: Bytes::new() });
     }
 
     /// Starts node 4, which waits to be added, and reports its connection to node `id`.
     #[cfg(feature = "raft")]
-    pub(crate) fn meet_one_that_waits(&mut self, id: u64) {
+    pub(crate) fn connect_joining_node(&mut self, id: u64) {
         self.start_fourth(false);
         self.members.get_mut(&id).unwrap().arrival(
             self.now,
@@ -249,7 +249,7 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Submits an admin request at node `id`, and asserts that it succeeds within 10 s.
-    pub(crate) fn carry_out(&mut self, id: u64, admin_request: AdminRequest) {
+    pub(crate) fn execute(&mut self, id: u64, admin_request: AdminRequest) {
         self.ask(id, admin_request.clone());
         let before = self.administered.len();
         self.pass(Duration::from_secs(10));
@@ -289,9 +289,9 @@ impl<E: Engine> Trio<E> {
         while self.now < end {
             self.now = self.now + STEP;
             let now = self.now;
-            let (come, under_way) =
-                std::mem::take(&mut self.pieces).into_iter().partition(|(at, ..)| *at <= now);
-            self.pieces = under_way;
+            let (come, in_flight) =
+                std::mem::take(&mut self.delayed).into_iter().partition(|(at, ..)| *at <= now);
+            self.delayed = in_flight;
             let come: Vec<_> = come;
             come.into_iter().for_each(|(_, from, to, frame)| self.arrive(from, to, frame));
             (0..6).for_each(|_| self.round());
@@ -302,7 +302,7 @@ impl<E: Engine> Trio<E> {
     pub(crate) fn pass_until(&mut self, holds: impl Fn(&Self) -> bool) {
         let end = self.now + Duration::from_secs(20);
         while !holds(self) {
-            assert!(self.now < end, "{}: it never came to that", E::NAME);
+            assert!(self.now < end, "{}: the condition did not hold within 20 s", E::NAME);
             self.pass(STEP);
         }
     }
@@ -310,21 +310,21 @@ impl<E: Engine> Trio<E> {
     /// Polls every node once, and then delivers the frames. No time passes.
     pub(crate) fn round(&mut self) {
         let ids: Vec<u64> = self.members.keys().copied().filter(|id| self.suspended != Some(*id)).collect();
-        let sent = ids.into_iter().map(|id| (id, self.turn(id))).collect::<Vec<_>>();
+        let sent = ids.into_iter().map(|id| (id, self.poll(id))).collect::<Vec<_>>();
         sent.into_iter().for_each(|(from, frames)| self.deliver(from, frames));
     }
 
     /// Polls node `id`, executes its outputs, and returns its outgoing frames.
-    fn turn(&mut self, id: u64) -> Vec<OutgoingFrame> {
+    fn poll(&mut self, id: u64) -> Vec<OutgoingFrame> {
         let (now, member) = (self.now, self.members.get_mut(&id).unwrap());
-        let out = member.turn(now, LogTime::ZERO, self.stalled == Some(id));
+        let out = member.poll(now, LogTime::ZERO, self.stalled == Some(id));
         assert!(self.may_stop || member.stopped().is_none(), "{:?}", member.stopped());
         out.apply.into_iter().for_each(|work| member.apply(now, work, &mut self.answered));
         for action in out.actions {
             match action {
                 Action::Load(load) => member.load(now, &load),
-                Action::ReadChunk(read) => member.read_piece(now, &read),
-                Action::WriteChunk(write) => member.write_piece(now, write),
+                Action::ReadChunk(read) => member.read_chunk(now, &read),
+                Action::WriteChunk(write) => member.write_chunk(now, write),
                 Action::AnswerAdmin(_, end) => self.administered.push(end),
                 Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
             }
@@ -337,12 +337,12 @@ impl<E: Engine> Trio<E> {
     fn deliver(&mut self, from: u64, frames: Vec<OutgoingFrame>) {
         for OutgoingFrame { to, lane, frame, .. } in frames {
             let cut = [from, to.0].iter().any(|id| self.cut.contains(id));
-            let unheard = self.deaf.contains(&to.0) && kind(&frame) != INTRODUCTION;
+            let is_dropped = self.drops_incoming.contains(&to.0) && kind(&frame) != STORE_QUERY;
             let copies = self.copies.filter(|(copied, _)| kind(&frame) == *copied);
-            self.concerned += usize::from(copies.is_some());
-            let copies = if cut || unheard { 0 } else { copies.map_or(1, |(_, copies)| copies) };
+            self.matched += usize::from(copies.is_some());
+            let copies = if cut || is_dropped { 0 } else { copies.map_or(1, |(_, copies)| copies) };
             if lane == Lane::Bulk && copies > 0 {
-                self.pieces.push((self.now + self.piece_takes, from, to.0, frame));
+                self.delayed.push((self.now + self.chunk_delay, from, to.0, frame));
                 continue;
             }
             (0..copies).for_each(|_| self.arrive(from, to.0, frame.clone()));
@@ -351,7 +351,7 @@ impl<E: Engine> Trio<E> {
 
     fn arrive(&mut self, from: u64, to: u64, frame: Frame) {
         if self.suspended == Some(to) {
-            return self.pieces.push((self.now, from, to, frame));
+            return self.delayed.push((self.now, from, to, frame));
         }
         let Some(member) = self.members.get_mut(&to) else { return }; // the node was never started
         self.recorded.iter_mut().for_each(|recorded| recorded.push((from, to, frame.clone())));

@@ -22,7 +22,7 @@ fn one_disk_of_two_is_lost<E: Engine>() -> Trio<E> {
 }
 
 /// Asserts that nodes 1 and 3 commit nothing without node 2, and that command 1 survives once node 2 is back.
-fn nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
+fn assert_nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
     for id in [1, 3] {
         trio.propose(id, 2);
     }
@@ -38,7 +38,7 @@ fn nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
 
 pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
-    trio.start_anew(1);
+    trio.start_on_new_disk(1);
     trio.connect(&[1, 3]);
     trio.pass(LONG);
     let refused = trio.replica(1).refused_stores();
@@ -49,7 +49,7 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     trio.pass(LONG);
     assert!(!trio.disk(1).is_bootstrapped(), "{}: it can vote all the same", E::NAME);
     trio.connect(&[1, 3]);
-    nothing_is_lost(&mut trio);
+    assert_nothing_is_lost(&mut trio);
 }
 
 /// The new disk belongs to another bootstrap, of a cluster of the same name and members.
@@ -61,7 +61,7 @@ pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
     trio.start(1, foreign);
     trio.connect(&[1, 3]);
     trio.pass(LONG);
-    nothing_is_lost(&mut trio);
+    assert_nothing_is_lost(&mut trio);
     let refused = trio.replica(3).refused_stores();
     assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
 }
@@ -75,9 +75,9 @@ pub(crate) fn initial_member_does_not_bootstrap_with_wiped_peer<E: Engine>() {
     trio.start(3, trio.disk(3).clone());
     trio.stall_none();
     assert!(!trio.disk(3).is_bootstrapped());
-    trio.start_anew(1);
+    trio.start_on_new_disk(1);
     trio.connect(&[1, 3]);
-    nothing_is_lost(&mut trio);
+    assert_nothing_is_lost(&mut trio);
 }
 
 pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
@@ -131,13 +131,13 @@ pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.decide(1, 1);
     let membership = Membership::new([1, 2].map(NodeId), [], [NodeId(3)]).unwrap();
-    trio.carry_out(2, AdminRequest::Replace { membership });
+    trio.execute(2, AdminRequest::Replace { membership });
     trio.connect(&[1, 2]);
-    trio.carry_out(2, AdminRequest::Remove { node: NodeId(1) });
-    trio.start_anew(1);
-    trio.carry_out(2, AdminRequest::AddLearner { node: NodeId(1), address: String::new() });
-    trio.carry_out(2, AdminRequest::Promote { node: NodeId(1) });
-    trio.carry_out(2, AdminRequest::Transfer { to: Some(NodeId(1)) });
+    trio.execute(2, AdminRequest::Remove { node: NodeId(1) });
+    trio.start_on_new_disk(1);
+    trio.execute(2, AdminRequest::AddLearner { node: NodeId(1), address: String::new() });
+    trio.execute(2, AdminRequest::Promote { node: NodeId(1) });
+    trio.execute(2, AdminRequest::Transfer { to: Some(NodeId(1)) });
     trio.decide(1, 2);
     trio.connect(&[1, 2, 3]);
     trio.pass(Duration::from_secs(10));
@@ -152,7 +152,7 @@ pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     let mut trio = one_disk_of_two_is_lost::<E>();
     trio.start_in_quarantine(1);
     trio.connect(&[1, 3]);
-    nothing_is_lost(&mut trio);
+    assert_nothing_is_lost(&mut trio);
     trio.pass(LONG);
     let own = trio.replica(1).identity().store;
     let members = trio.replica(2).engine().membership().clone();
@@ -193,7 +193,7 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_fourth(false);
     trio.decide(1, 1);
-    trio.carry_out(1, AdminRequest::AddLearner { node: NodeId(4), address: String::new() });
+    trio.execute(1, AdminRequest::AddLearner { node: NodeId(4), address: String::new() });
     trio.pass(LONG);
     let leader = trio.replica(1).standing().leader.expect("there is one").0;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -226,7 +226,7 @@ pub(crate) fn replacement_disks_do_not_bootstrap<E: Engine>() {
 fn joining_node_refuses_no_initial_member() {
     let mut trio = Trio::<quorate::Raft>::new(0);
     trio.connect(&[1, 2, 4]);
-    trio.meet_one_that_waits(1);
+    trio.connect_joining_node(1);
     trio.pass(LONG);
     assert_eq!(trio.replica(1).refused_stores(), []);
     let notes = trio.replica(1).notes().join("\n");
@@ -238,9 +238,9 @@ pub(crate) fn two_nodes_commit_if_third_stops_right_after_bootstrap<E: Engine>()
     let mut trio = Trio::<E>::new(0);
     trio.connect(&[1, 2]);
     trio.pass(2 * STEP);
-    trio.start_anew(2);
+    trio.start_on_new_disk(2);
     trio.pass(STEP);
-    trio.start_anew(3);
+    trio.start_on_new_disk(3);
     trio.connect(&[1, 2, 3]);
     trio.pass_until(|trio| trio.disk(1).is_bootstrapped());
     trio.connect(&[1, 2]);

@@ -8,7 +8,7 @@ use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
-const ARROWS: [(&str, &[&str], &[&str]); 17] = [
+const ALLOWED: [(&str, &[&str], &[&str]); 17] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
     ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
@@ -78,7 +78,7 @@ const LEAVES: [&str; 11] = [
 const PURE: [&str; 4] = ["quorate-consensus-api", "quorate-raft", "quorate-paxos", "quorate-replica"];
 const IMPURE: [&str; 3] = ["tokio", "rand", "getrandom"];
 
-fn arrow_complaint(
+fn dependency_violation(
     package: &str,
     dependency: &str,
     kind: DependencyKind,
@@ -87,12 +87,12 @@ fn arrow_complaint(
     if LEAVES.contains(&package) {
         return None;
     }
-    let Some((_, uses, tests_use)) = ARROWS.iter().find(|(of, ..)| *of == package) else {
-        return Some(format!("{package}: a new crate; say in ARROWS what it may use"));
+    let Some((_, uses, tests_use)) = ALLOWED.iter().find(|(of, ..)| *of == package) else {
+        return Some(format!("{package}: a new crate; list its dependencies in `ALLOWED`"));
     };
     let in_tests = kind == DependencyKind::Development;
     let forbidden = format!("{package} must not use {dependency}");
-    if !ARROWS.iter().any(|(of, ..)| *of == dependency) {
+    if !ALLOWED.iter().any(|(of, ..)| *of == dependency) {
         return (!in_tests && PURE.contains(&package) && IMPURE.contains(&dependency)).then_some(forbidden);
     }
     if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
@@ -106,7 +106,7 @@ fn arrow_complaint(
 }
 
 /// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit tests would see 2 copies of their types.
-fn testkit_complaint(source: &Source) -> Option<String> {
+fn testkit_violation(source: &Source) -> Option<String> {
     let below = source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
     let names_it = || {
         contains(
@@ -118,7 +118,7 @@ fn testkit_complaint(source: &Source) -> Option<String> {
 }
 
 /// Returns a violation for each `options!` struct in `source` that the facade does not export. Users of `quorate` could not set it.
-fn facade_complaints(source: &Source, facade: &[TokenTree]) -> Vec<String> {
+fn facade_violations(source: &Source, facade: &[TokenTree]) -> Vec<String> {
     let sequences = sequences(&source.tokens());
     let calls = sequences.iter().flat_map(|tokens| tokens.windows(3));
     let bodies =
@@ -136,10 +136,10 @@ fn facade_exports_every_config() {
     let facade = files.iter().find(|source| source.path == "src/config.rs").expect("it is there").tokens();
     // Extensions export their own options.
     let parts = files.iter().filter(|source| !source.path.starts_with("extensions/"));
-    assert_none(parts.flat_map(|source| facade_complaints(source, &facade)));
+    assert_none(parts.flat_map(|source| facade_violations(source, &facade)));
 
     let options = Source::new("client/src/config.rs", "options! {\n    pub struct ClientConfig {}\n}");
-    let with = |facade| facade_complaints(&options, &Source::new("src/lib.rs", facade).tokens());
+    let with = |facade| facade_violations(&options, &Source::new("src/lib.rs", facade).tokens());
     assert_eq!(with("pub use client::ClientConfigs;").len(), 1);
     assert!(with("pub use client::{Client, ClientConfig};").is_empty());
 }
@@ -149,7 +149,7 @@ fn crate_dependencies_are_allowed() {
     assert_none(packages().iter().flat_map(|package| {
         let dependencies = package.dependencies.iter();
         dependencies.filter_map(|on| {
-            arrow_complaint(&package.name, &on.name, on.kind, !on.req.comparators.is_empty())
+            dependency_violation(&package.name, &on.name, on.kind, !on.req.comparators.is_empty())
         })
     }));
 }
@@ -157,13 +157,13 @@ fn crate_dependencies_are_allowed() {
 #[test]
 fn every_crate_of_the_table_exists() {
     let packages = packages();
-    let missing = ARROWS.iter().filter(|(of, ..)| !packages.iter().any(|package| package.name == *of));
-    assert_none(missing.map(|(of, ..)| format!("{of} is in ARROWS but not in the workspace")));
+    let missing = ALLOWED.iter().filter(|(of, ..)| !packages.iter().any(|package| package.name == *of));
+    assert_none(missing.map(|(of, ..)| format!("{of} is in `ALLOWED` but not in the workspace")));
 }
 
 #[test]
 fn dependencies_of_testkit_use_it_only_in_integration_tests() {
-    assert_none(files("rs").iter().filter_map(testkit_complaint));
+    assert_none(files("rs").iter().filter_map(testkit_violation));
 }
 
 #[test]
@@ -178,14 +178,14 @@ fn forbidden_dependency_is_reported() {
         ("quorate-raft", "quorate-consensus-api", Normal, false, "with a version"),
         ("quorate-gossip", "serde", Normal, true, "a new crate"),
     ] {
-        let found = arrow_complaint(package, dependency, kind, has_version);
+        let found = dependency_violation(package, dependency, kind, has_version);
         assert!(found.as_ref().is_some_and(|found| found.contains(expected)), "{found:?}");
     }
-    assert_eq!(arrow_complaint("quorate-raft", "quorate-testkit", Development, false), None);
-    assert_eq!(arrow_complaint("quorate-node", "tokio", Normal, true), None);
+    assert_eq!(dependency_violation("quorate-raft", "quorate-testkit", Development, false), None);
+    assert_eq!(dependency_violation("quorate-node", "tokio", Normal, true), None);
 
     let inside = Source::new("node/src/replica.rs", "use testkit::Cluster;");
-    assert!(testkit_complaint(&inside).is_some());
+    assert!(testkit_violation(&inside).is_some());
     let beside = Source::new("node/tests/replica.rs", "use testkit::Cluster;");
-    assert!(testkit_complaint(&beside).is_none());
+    assert!(testkit_violation(&beside).is_none());
 }

@@ -68,7 +68,7 @@ fn reaches(imports: &Imports, from: &[String], to: &[String]) -> bool {
     seen.contains(to)
 }
 
-fn circles(sources: &[Source]) -> Vec<String> {
+fn import_cycles(sources: &[Source]) -> Vec<String> {
     let modules: Vec<_> = sources.iter().filter_map(|source| Some((module_of(source)?, source))).collect();
     let mut imports = Imports::new();
     for (module, source) in &modules {
@@ -79,9 +79,9 @@ fn circles(sources: &[Source]) -> Vec<String> {
         }
     }
     let parents = modules.iter().flat_map(|(module, _)| (2..module.len()).map(|len| &module[..len]));
-    let folders: BTreeSet<_> = parents.collect();
-    let pairs = folders.iter().flat_map(|a| folders.iter().map(move |b| (*a, *b)));
-    let name = |folder: &[String]| format!("{}src/{}", folder[0], folder[1..].join("/"));
+    let directories: BTreeSet<_> = parents.collect();
+    let pairs = directories.iter().flat_map(|a| directories.iter().map(move |b| (*a, *b)));
+    let name = |directory: &[String]| format!("{}src/{}", directory[0], directory[1..].join("/"));
     pairs
         .filter(|(a, b)| a < b && reaches(&imports, a, b) && reaches(&imports, b, a))
         .map(|(a, b)| format!("{} and {} import from each other", name(a), name(b)))
@@ -90,13 +90,13 @@ fn circles(sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn directories_have_no_import_cycles() {
-    assert_none(circles(&files("rs")));
+    assert_none(import_cycles(&files("rs")));
 }
 
 #[test]
 fn import_cycle_is_reported() {
     let with = |between: &str| {
-        circles(&[
+        import_cycles(&[
             Source::new("x/src/a/one.rs", "use crate::{b::{Two, Three}, c::Four};"),
             Source::new("x/src/b/two.rs", "use super::super::between::Five;"),
             Source::new("x/src/between.rs", between),

@@ -30,7 +30,7 @@ fn exists(name: &str, sources: &[Source]) -> bool {
     sources.iter().any(|source| [place, &chapter].contains(&&*source.path) && source.has_function(test))
 }
 
-fn complaints(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
+fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
     let Row { number, proof, bugs } = row;
     let tests: Vec<&str> = in_backticks(proof).into_iter().filter(|name| !name.contains(' ')).collect();
     let untrue = tests.iter().filter(|name| !exists(name, sources));
@@ -42,7 +42,7 @@ fn complaints(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
 
 fn assert_sound(table: &str) {
     let (sources, caught) = (files("rs"), page("docs/dev/seeded-bugs.md"));
-    assert_none(rows(table).flat_map(|row| complaints(&row, &sources, &caught)));
+    assert_none(rows(table).flat_map(|row| violations(&row, &sources, &caught)));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn row_with_unknown_name_is_reported() {
     let count = |line: &str| {
         let found: Vec<Row<'_>> = rows(line).collect();
         assert_eq!((found.len(), found[0].number), (1, "B7"));
-        complaints(&found[0], &sources, "\n| `a/bug` | it breaks |").len()
+        violations(&found[0], &sources, "\n| `a/bug` | it breaks |").len()
     };
     for sound in
         ["`a::holds`", "`holds`; `raft/tests/protocol/a.rs::holds`", "there is one thread, and no other"]

@@ -16,7 +16,7 @@ fn front_page(text: &str) -> impl Iterator<Item = &str> {
     text.lines().take_while(|line| line.starts_with("//!"))
 }
 
-fn front_page_complaint(source: &Source) -> Option<String> {
+fn front_page_violation(source: &Source) -> Option<String> {
     let lines = front_page(&source.text).count();
     let is_front = source.path.ends_with("src/lib.rs") && !source.is_test();
     let holds_something = lines < source.text.lines().count();
@@ -24,7 +24,7 @@ fn front_page_complaint(source: &Source) -> Option<String> {
         .then(|| format!("{}: a front page of {lines} lines, at least {FRONT_PAGE_LINES_MIN}", source.path))
 }
 
-fn feature_complaints(features: &[String], lib: &str) -> Vec<String> {
+fn feature_violations(features: &[String], lib: &str) -> Vec<String> {
     let documented = |feature: &str| front_page(lib).any(|line| line.contains(&format!("`{feature}`")));
     let missing = features.iter().filter(|feature| *feature != "default" && !documented(feature));
     missing.map(|feature| format!("src/lib.rs: the feature `{feature}` is not on the front page")).collect()
@@ -67,17 +67,17 @@ fn missing_pages(source: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> 
         .map(|(name, _)| name)
         .filter(|name| name.chars().all(|c| c.is_alphanumeric() || "-/".contains(c)));
     let missing = names.map(|name| format!("docs/{name}.md")).filter(|path| !exists(path));
-    missing.map(|path| format!("{}: speaks of {path}, which is not there", source.path)).collect()
+    missing.map(|path| format!("{}: mentions {path}, which is not there", source.path)).collect()
 }
 
 /// Returns a violation for each link in `page` to a local file that does not exist.
 fn broken_links(page: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
-    let folder = page.path.rsplit_once('/').map_or(String::new(), |(folder, _)| format!("{folder}/"));
+    let directory = page.path.rsplit_once('/').map_or(String::new(), |(directory, _)| format!("{directory}/"));
     let inline = page.text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
     let defined = page.text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
     let targets = inline.chain(defined.map(|(_, target)| target));
     let local = targets.filter(|target| !target.is_empty() && !target.contains(':'));
-    let broken = local.filter(|target| !exists(&format!("{folder}{target}")));
+    let broken = local.filter(|target| !exists(&format!("{directory}{target}")));
     broken.map(|target| format!("{}: links to {target}, which is not there", page.path)).collect()
 }
 
@@ -92,7 +92,7 @@ fn used_third_parties() -> Vec<String> {
 
 #[test]
 fn every_crate_has_a_front_page() {
-    assert_none(files("rs").iter().filter_map(front_page_complaint));
+    assert_none(files("rs").iter().filter_map(front_page_violation));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn every_feature_is_on_the_front_page() {
     let packages = packages();
     let library = packages.iter().find(|package| package.name == "quorate").expect("the root package");
     let features: Vec<String> = library.features.keys().cloned().collect();
-    assert_none(feature_complaints(&features, &page("src/lib.rs")));
+    assert_none(feature_violations(&features, &page("src/lib.rs")));
 }
 
 #[test]
@@ -155,12 +155,12 @@ fn exists(path: &str) -> bool {
 fn crate_without_front_page_is_reported() {
     let (line, code) = ("//! In short.\n", "mod a;\n");
     let short = format!("{line}{code}");
-    assert!(front_page_complaint(&Source::new("node/src/lib.rs", &short)).is_some());
-    assert!(front_page_complaint(&Source::new("src/lib.rs", &short)).is_some());
-    assert!(front_page_complaint(&Source::new("src/lib.rs", &(line.repeat(20) + code))).is_none());
-    assert!(front_page_complaint(&Source::new("src/local.rs", &short)).is_none());
+    assert!(front_page_violation(&Source::new("node/src/lib.rs", &short)).is_some());
+    assert!(front_page_violation(&Source::new("src/lib.rs", &short)).is_some());
+    assert!(front_page_violation(&Source::new("src/lib.rs", &(line.repeat(20) + code))).is_none());
+    assert!(front_page_violation(&Source::new("src/local.rs", &short)).is_none());
     assert!(
-        front_page_complaint(&Source::new("src/lib.rs", line)).is_none(),
+        front_page_violation(&Source::new("src/lib.rs", line)).is_none(),
         "a crate that holds nothing yet"
     );
 }
@@ -168,7 +168,7 @@ fn crate_without_front_page_is_reported() {
 #[test]
 fn undocumented_feature_is_reported() {
     let features = ["default", "raft", "tls"].map(String::from);
-    let found = feature_complaints(&features, "//! * `raft`: the engine\nfn tls() {} // `tls`\n");
+    let found = feature_violations(&features, "//! * `raft`: the engine\nfn tls() {} // `tls`\n");
     assert_eq!(found, ["src/lib.rs: the feature `tls` is not on the front page"]);
 }
 
@@ -195,5 +195,5 @@ fn unlinked_page_and_broken_link_are_reported() {
     assert_eq!(found, ["docs/index.md: links to b.md, which is not there"]);
     let source = Source::new("src/lib.rs", "//! See `docs/a.md`, docs/b.md and docs/.\n");
     let found = missing_pages(&source, |path| path == "docs/a.md");
-    assert_eq!(found, ["src/lib.rs: speaks of docs/b.md, which is not there"]);
+    assert_eq!(found, ["src/lib.rs: mentions docs/b.md, which is not there"]);
 }

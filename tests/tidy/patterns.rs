@@ -39,7 +39,7 @@ fn is_declared(name: &str, sources: &[Source]) -> bool {
     sources.iter().any(|source| declarations.iter().any(|declaration| declares(source, declaration)))
 }
 
-fn row_complaints(row: &Row<'_>, sources: &[Source], exists: impl Fn(&str) -> bool) -> Vec<String> {
+fn row_violations(row: &Row<'_>, sources: &[Source], exists: impl Fn(&str) -> bool) -> Vec<String> {
     let missing =
         |what: &str| format!("docs/dev/patterns.md: pattern {} names {what}, which is not there", row.number);
     let modules = row.modules.iter().filter(|name| !exists(name));
@@ -48,7 +48,7 @@ fn row_complaints(row: &Row<'_>, sources: &[Source], exists: impl Fn(&str) -> bo
         let Some((path, name)) = test.split_once(": ") else { return true };
         !sources.iter().any(|source| source.path == path && source.has_function(name))
     });
-    let mut complaints: Vec<String> = modules.chain(types).chain(untrue).map(|name| missing(name)).collect();
+    let mut violations: Vec<String> = modules.chain(types).chain(untrue).map(|name| missing(name)).collect();
     let cells = [
         ("type", row.types.is_empty()),
         ("module", row.modules.is_empty()),
@@ -56,10 +56,10 @@ fn row_complaints(row: &Row<'_>, sources: &[Source], exists: impl Fn(&str) -> bo
         ("test", row.tests.is_empty()),
     ];
     let lacking = cells.iter().filter(|(_, is_empty)| row.built && *is_empty);
-    complaints.extend(lacking.map(|(what, _)| {
+    violations.extend(lacking.map(|(what, _)| {
         format!("docs/dev/patterns.md: pattern {} is built, but the page names no {what}", row.number)
     }));
-    complaints
+    violations
 }
 
 #[test]
@@ -74,25 +74,25 @@ fn every_pattern_is_on_the_page_once() {
 fn names_on_patterns_page_exist() {
     let (page, sources) = (page("docs/dev/patterns.md"), files("rs"));
     let exists = |path: &str| root().join(path).exists();
-    assert_none(rows(&page).iter().flat_map(|row| row_complaints(row, &sources, exists)));
+    assert_none(rows(&page).iter().flat_map(|row| row_violations(row, &sources, exists)));
 }
 
 #[test]
 fn unknown_name_in_pattern_row_is_reported() {
     let sources = [Source::new("a/b.rs", "pub struct Log;\nfn holds() {}\n")];
-    let complaints = |line: &'static str| {
+    let violations = |line: &'static str| {
         let row = parse(line).expect("a row");
-        row_complaints(&row, &sources, |path| path == "a/b.rs").len()
+        row_violations(&row, &sources, |path| path == "a/b.rs").len()
     };
-    assert_eq!(complaints("| 1 WAL | `Log`, `a/b.rs` | it holds | `a/b.rs: holds` |"), 0);
-    assert_eq!(complaints("| 1 WAL | `Lo`, `a/b.rs` | it holds | `a/b.rs: holds` |"), 1);
-    assert_eq!(complaints("| 1 WAL | `Log`, `a/b.rs` | it holds | `a/b.rs: hold` |"), 1);
-    assert_eq!(complaints("| 1 WAL | `Log`, `a/b.rs` | it holds | `a/b.rs: holds_on` |"), 1);
-    assert_eq!(complaints("| 1 WAL | `Log`, `a/c.rs` | it holds | `c.rs: holds` |"), 2);
-    assert_eq!(complaints("| 1 WAL | `Log`, `a/b.rs` | it holds | |"), 1);
-    assert_eq!(complaints("| 1 WAL | `Log` | it holds | `a/b.rs: holds` |"), 1);
-    assert_eq!(complaints("| 1 WAL | `a/b.rs` | it holds | `a/b.rs: holds` |"), 1);
-    assert_eq!(complaints("| 1 WAL | `Log`, `a/b.rs` | | `a/b.rs: holds` |"), 1);
-    assert_eq!(complaints("| 1 WAL | not built yet as a crate; `a/b.rs` | it holds | `a/b.rs: holds` |"), 1);
-    assert_eq!(complaints("| 1 WAL | not built yet | | |"), 0);
+    assert_eq!(violations("| 1 WAL | `Log`, `a/b.rs` | it holds | `a/b.rs: holds` |"), 0);
+    assert_eq!(violations("| 1 WAL | `Lo`, `a/b.rs` | it holds | `a/b.rs: holds` |"), 1);
+    assert_eq!(violations("| 1 WAL | `Log`, `a/b.rs` | it holds | `a/b.rs: hold` |"), 1);
+    assert_eq!(violations("| 1 WAL | `Log`, `a/b.rs` | it holds | `a/b.rs: holds_on` |"), 1);
+    assert_eq!(violations("| 1 WAL | `Log`, `a/c.rs` | it holds | `c.rs: holds` |"), 2);
+    assert_eq!(violations("| 1 WAL | `Log`, `a/b.rs` | it holds | |"), 1);
+    assert_eq!(violations("| 1 WAL | `Log` | it holds | `a/b.rs: holds` |"), 1);
+    assert_eq!(violations("| 1 WAL | `a/b.rs` | it holds | `a/b.rs: holds` |"), 1);
+    assert_eq!(violations("| 1 WAL | `Log`, `a/b.rs` | | `a/b.rs: holds` |"), 1);
+    assert_eq!(violations("| 1 WAL | not built yet as a crate; `a/b.rs` | it holds | `a/b.rs: holds` |"), 1);
+    assert_eq!(violations("| 1 WAL | not built yet | | |"), 0);
 }

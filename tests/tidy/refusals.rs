@@ -7,7 +7,7 @@ use crate::tokens::{inside, is, is_block, outside_tests, sequences, string};
 use crate::tree::{Source, files, page};
 
 /// The exempt paths: tests, test disks, and the log tool, whose output is self-explanatory.
-const NOT_HEARD: [&str; 4] =
+const EXEMPT: [&str; 4] =
     ["storage-file/src/tool/", "storage-file/src/simulated", "storage-file/src/faulty.rs", "/tests.rs"];
 
 /// The directories whose code decides whether a node accepts a log at its start.
@@ -15,11 +15,11 @@ const STARTERS: [&str; 5] =
     ["consensus-api/src/", "node/src/", "node/replica/src/", "raft/src/", "paxos/src/"];
 
 /// Returns the messages in `source` if it belongs to the file storage or defines `StorageError`.
-fn said(source: &Source) -> Vec<String> {
-    let is_heard = !NOT_HEARD.iter().any(|part| source.path.contains(part));
+fn storage_messages(source: &Source) -> Vec<String> {
+    let is_checked = !EXEMPT.iter().any(|part| source.path.contains(part));
     let from = match source.path.as_str() {
         "consensus-api/src/error.rs" => source.text.find("pub enum StorageError"),
-        path => (path.starts_with("storage-file/src/") && is_heard).then_some(0),
+        path => (path.starts_with("storage-file/src/") && is_checked).then_some(0),
     };
     from.map(|from| messages(&outside_tests(&source.text[from..]))).unwrap_or_default()
 }
@@ -44,7 +44,7 @@ fn messages(tokens: &[TokenTree]) -> Vec<String> {
 
 /// Returns the messages of the functions in `source` that refuse a log.
 fn reasons(source: &Source) -> Vec<String> {
-    if !STARTERS.iter().any(|folder| source.path.starts_with(folder)) {
+    if !STARTERS.iter().any(|directory| source.path.starts_with(directory)) {
         return Vec::new();
     }
     let sequences = sequences(&source.tokens());
@@ -71,14 +71,14 @@ const BREAKS: [char; 6] = [';', ':', ',', '.', '(', ')'];
 
 fn unknown(source: &Source, page: &str) -> Vec<String> {
     let quoted: Vec<String> = page.split('`').skip(1).step_by(2).map(unbroken).collect();
-    let sentences = said(source).into_iter().chain(reasons(source));
+    let sentences = storage_messages(source).into_iter().chain(reasons(source));
     let unknown = sentences.filter(|sentence| {
         opening(sentence).is_some_and(|words| !quoted.iter().any(|quoted| quoted.contains(words)))
     });
-    let complaint = |sentence| {
-        format!("{}: says {sentence:?}, of which docs/storage-errors.md says nothing", source.path)
+    let violation = |sentence| {
+        format!("{}: has the message {sentence:?}, which docs/storage-errors.md does not list", source.path)
     };
-    unknown.map(complaint).collect()
+    unknown.map(violation).collect()
 }
 
 fn unbroken(text: &str) -> String {

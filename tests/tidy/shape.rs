@@ -8,18 +8,18 @@ const LINES_MAX: usize = 800;
 /// File and directory names that do not describe their contents.
 const EMPTY_NAMES: [&str; 7] = ["util", "utils", "common", "helper", "helpers", "types", "misc"];
 
-fn caption_complaint(source: &Source) -> Option<String> {
-    let captioned = source.text.starts_with("//! ");
-    (!captioned).then(|| format!("{}: begins without a `//!` that says what it is", source.path))
+fn module_comment_violation(source: &Source) -> Option<String> {
+    let has_comment = source.text.starts_with("//! ");
+    (!has_comment).then(|| format!("{}: begins without a `//!` that has a unit and a description", source.path))
 }
 
-fn length_complaint(source: &Source) -> Option<String> {
+fn length_violation(source: &Source) -> Option<String> {
     let lines = source.text.lines().count();
     (lines > LINES_MAX)
         .then(|| format!("{}: {lines} lines, at most {LINES_MAX}; split it by subject", source.path))
 }
 
-fn name_complaint(source: &Source) -> Option<String> {
+fn name_violation(source: &Source) -> Option<String> {
     let mut parts = source.path.split('/').map(|part| part.trim_end_matches(".rs"));
     let empty = parts.find(|part| EMPTY_NAMES.contains(part));
     empty.map(|part| format!("{}: `{part}` names nothing; call it after what is inside", source.path))
@@ -36,8 +36,8 @@ fn bug_is_alone(line: &str) -> bool {
 
 fn hidden_bugs(source: &Source) -> Vec<String> {
     let lines = source.text.lines().enumerate().filter(|(_, line)| !bug_is_alone(line));
-    let complaint = |(at, _)| format!("{}:{}: put the seeded bug on a line of its own", source.path, at + 1);
-    lines.map(complaint).collect()
+    let violation = |(at, _)| format!("{}:{}: put the seeded bug on a line of its own", source.path, at + 1);
+    lines.map(violation).collect()
 }
 
 #[test]
@@ -56,36 +56,36 @@ fn seeded_bugs_are_on_lines_of_their_own() {
 
 #[test]
 fn every_file_has_module_comment() {
-    assert_none(files("rs").iter().filter_map(caption_complaint));
+    assert_none(files("rs").iter().filter_map(module_comment_violation));
 }
 
 #[test]
 fn no_file_is_too_long() {
-    assert_none(files("rs").iter().filter_map(length_complaint));
+    assert_none(files("rs").iter().filter_map(length_violation));
 }
 
 #[test]
 fn every_module_has_meaningful_name() {
-    assert_none(files("rs").iter().filter_map(name_complaint));
+    assert_none(files("rs").iter().filter_map(name_violation));
 }
 
 #[test]
 fn file_without_module_comment_is_reported() {
-    assert!(caption_complaint(&Source::new("a.rs", "use a::b;\n")).is_some());
-    assert!(caption_complaint(&Source::new("a.rs", "//! What it is.\n")).is_none());
+    assert!(module_comment_violation(&Source::new("a.rs", "use a::b;\n")).is_some());
+    assert!(module_comment_violation(&Source::new("a.rs", "//! What it is.\n")).is_none());
 }
 
 #[test]
 fn long_file_is_reported() {
     let text = "line\n".repeat(LINES_MAX + 1);
-    assert!(length_complaint(&Source::new("src/a.rs", &text)).is_some());
-    assert!(length_complaint(&Source::new("src/a.rs", &text[5..])).is_none());
+    assert!(length_violation(&Source::new("src/a.rs", &text)).is_some());
+    assert!(length_violation(&Source::new("src/a.rs", &text[5..])).is_none());
 }
 
 #[test]
 fn meaningless_name_is_reported() {
     for path in ["src/util.rs", "node/src/common/mod.rs", "tests/helpers.rs"] {
-        assert!(name_complaint(&Source::new(path, "")).is_some(), "{path}");
+        assert!(name_violation(&Source::new(path, "")).is_some(), "{path}");
     }
-    assert!(name_complaint(&Source::new("src/utility_function.rs", "")).is_none());
+    assert!(name_violation(&Source::new("src/utility_function.rs", "")).is_none());
 }

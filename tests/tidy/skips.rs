@@ -4,7 +4,7 @@ use crate::assert_none;
 use crate::tree::{Source, files, page};
 
 /// Returns a violation if `line` names no existing test. The format is `suite, engine: module::test[, part]: reason`.
-fn complaint(line: &str, sources: &[Source]) -> Option<String> {
+fn violation(line: &str, sources: &[Source]) -> Option<String> {
     let named = line.split_once(", ").and_then(|(suite, rest)| {
         let test = rest.split(": ").nth(1)?.split(", ").next()?;
         Some((format!("tests/{suite}"), test.rsplit("::").next()?))
@@ -18,15 +18,15 @@ fn complaint(line: &str, sources: &[Source]) -> Option<String> {
 #[test]
 fn every_test_that_is_skipped_exists() {
     let (skips, sources) = (page("tests/skips.txt"), files("rs"));
-    assert_none(skips.lines().filter_map(|line| complaint(line, &sources)));
+    assert_none(skips.lines().filter_map(|line| violation(line, &sources)));
 }
 
 #[test]
 fn skip_of_missing_test_is_reported() {
     let sources = [Source::new("tests/a/b.rs", "fn holds() {}\nasync fn moves_on<E: Engine>() {}\n")];
-    let complains = |line: &str| complaint(line, &sources).is_some();
-    assert!(!complains("a, paxos: b::holds: why") && !complains("a, paxos: b::moves_on, its end: why"));
+    let is_violation = |line: &str| violation(line, &sources).is_some();
+    assert!(!is_violation("a, paxos: b::holds: why") && !is_violation("a, paxos: b::moves_on, its end: why"));
     for wrong in ["a, paxos: b::moves: why", "c, paxos: b::holds: why", "a, paxos", ""] {
-        assert!(complains(wrong), "{wrong}");
+        assert!(is_violation(wrong), "{wrong}");
     }
 }

@@ -66,8 +66,8 @@ pub(crate) fn files(ending: &str) -> Vec<Source> {
     paths.iter().map(read).collect()
 }
 
-fn walk(folder: &Path, paths: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder of the tree") {
+fn walk(directory: &Path, paths: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).expect("a readable directory") {
         let path = entry.expect("an entry of the tree").path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if path.is_dir() {

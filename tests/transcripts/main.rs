@@ -9,9 +9,9 @@ use testkit::transcript::play;
 use testkit::transcript::{HardState, check_folder};
 
 /// Runs all scripts of an engine, and compares the results with the transcripts.
-fn check<E: Engine>(folder: &str, hard_state: Option<HardState>) {
+fn check<E: Engine>(directory: &str, hard_state: Option<HardState>) {
     println!("engine {}", E::NAME);
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts").join(folder);
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts").join(directory);
     check_folder::<E>(scripts, &E::Options::default(), hard_state);
 }
 

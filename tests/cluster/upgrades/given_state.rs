@@ -14,7 +14,7 @@ use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
-use super::{BRISK, Members, short_segments, add, first};
+use super::{FAST_TIMING, Members, short_segments, add, first};
 
 /// A list of jobs whose snapshot write blocks until the test opens `gate`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -127,9 +127,9 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
         return;
     }
     let (members, long) = (Members::new(), Duration::from_secs(10));
-    let patient = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..BRISK };
+    let slow_elections = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..FAST_TIMING };
     let given = || first::Jobs { waiting: owned(&["a"]) };
-    let nodes = [1, 2, 3].map(|id| members.start_with::<_, E>(id, given(), patient).unwrap());
+    let nodes = [1, 2, 3].map(|id| members.start_with::<_, E>(id, given(), slow_elections).unwrap());
     join_all(nodes.iter().map(until_bootstrapped)).await;
     members.network.isolate(NodeId(3));
     let meanwhile = async {
@@ -151,8 +151,8 @@ pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: En
     for (node, others) in [(&one, "2, 3"), (&two, "1"), (&three, "1")] {
         let words = format!("was given another state than the initial members {others}; give all the same");
         let mut status = node.watch();
-        let told = status.wait_for(|status| status.notes.iter().any(|note| note.contains(&words)));
-        timeout(Duration::from_secs(60), told).await.expect("it says so").unwrap();
+        let warned = status.wait_for(|status| status.notes.iter().any(|note| note.contains(&words)));
+        timeout(Duration::from_secs(60), warned).await.expect("the node warns").unwrap();
     }
     one.shutdown().await;
     let one = members.start::<_, E>(1, given(&[])).unwrap();
@@ -195,7 +195,7 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
     let slow = Timing {
         election_timeout_min: Duration::from_secs(3),
         election_timeout_max: Duration::from_secs(4),
-        ..BRISK
+        ..FAST_TIMING
     };
     let start = |id, jobs: &[&str]| {
         let jobs = first::Jobs { waiting: owned(jobs) };
@@ -203,8 +203,8 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
     };
     let [one, two, three] = [1, 2, 3].map(|id| start(id, &["a", "b"]));
     let kept = members.dir.path().join("3/snapshots/0000000000000000.snap");
-    let founded = tests::wait_while(|| !kept.exists() && three.status().commit == Index::ZERO);
-    timeout(Duration::from_secs(60), founded).await.expect("the state is written down");
+    let bootstrapped = tests::wait_while(|| !kept.exists() && three.status().commit == Index::ZERO);
+    timeout(Duration::from_secs(60), bootstrapped).await.expect("the state is written down");
     three.shutdown().await;
     let three = start(3, &[]);
     // A write before the node has caught up may have an unknown outcome.

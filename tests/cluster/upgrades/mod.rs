@@ -153,7 +153,7 @@ mod second {
 }
 
 /// Short election timeouts, because these tests restart members often.
-const BRISK: Timing = Timing {
+const FAST_TIMING: Timing = Timing {
     heartbeat: Duration::from_millis(30),
     election_timeout_min: Duration::from_millis(300),
     election_timeout_max: Duration::from_millis(600),
@@ -171,7 +171,7 @@ impl Members {
     }
 
     fn start<S: StateMachine, E: Engine>(&self, id: u64, machine: S) -> Result<Node<S>, StartError> {
-        self.start_with::<S, E>(id, machine, BRISK)
+        self.start_with::<S, E>(id, machine, FAST_TIMING)
     }
 
     fn start_with<S: StateMachine, E: Engine>(
@@ -213,7 +213,7 @@ fn add_urgent(job: &str) -> second::Command {
 /// Asserts that a version 1 command is refused because of node 1, at the latest once node 1 has reported its version.
 async fn is_refused(node: &Node<second::Jobs>) {
     let words = "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
-    let told = async {
+    let refused_for_version = async {
         loop {
             match node.propose(add_urgent("early")).await {
                 Err(Error::Refused { reason }) if reason.contains(words) => return,
@@ -222,10 +222,10 @@ async fn is_refused(node: &Node<second::Jobs>) {
             }
         }
     };
-    timeout(Duration::from_secs(60), told).await.expect("node 1 is named");
+    timeout(Duration::from_secs(60), refused_for_version).await.expect("node 1 is named");
 }
 
-async fn why_it_stopped<S: StateMachine>(node: &Node<S>) -> String {
+async fn stop_cause<S: StateMachine>(node: &Node<S>) -> String {
     let mut status = node.watch();
     let stopped = timeout(Duration::from_secs(60), status.wait_for(|status| status.stopped.is_some())).await;
     stopped.expect("it stops").unwrap().stopped.clone().unwrap().to_string()
@@ -279,7 +279,7 @@ async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     assert_eq!(one.propose(add_urgent("c")).await, Ok(3));
     one.shutdown().await;
     let back = members.first::<E>(1);
-    let why = why_it_stopped(&back).await;
+    let why = stop_cause(&back).await;
     assert!(why.contains("this node runs version 0; start it with version 1 or a later one"), "{why}");
     assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others continue");
     assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "with what was agreed");

@@ -10,7 +10,7 @@ use quorate::{Error, Node, StateMachine};
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
-use super::{Members, add, why_it_stopped};
+use super::{Members, add, stop_cause};
 
 /// A job queue whose command has an additional field.
 mod longer {
@@ -68,7 +68,7 @@ pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
         assert_eq!(node.propose(add("c")).await, Ok(count));
     }
     // Node 3 cannot decode the commands of the other members either.
-    why_it_stopped(&three).await;
+    stop_cause(&three).await;
     three.shutdown().await;
     let three = members.first::<E>(3);
     assert_eq!(three.propose(add("d")).await, Ok(4));

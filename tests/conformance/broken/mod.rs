@@ -5,20 +5,20 @@ mod transports;
 
 use testkit::conformance::{self, Broken};
 
-use crate::kept_log::{Flaw, KeptLog, SharedDisk, lock};
-use snapshots::ShelfFlaw;
+use crate::reopenable_log::{Flaw, ReopenableLog, SharedDisk, lock};
+use snapshots::SnapshotFlaw;
 
 #[track_caller]
 fn assert_breaks(promise: &str, found: Result<(), Broken>) {
     let broken = found.expect_err("the suite found nothing wrong");
     assert!(broken.to_string().starts_with(promise), "not {promise}, but {broken}");
-    assert_eq!(broken.to_string().lines().count(), 1, "one line says it all: {broken}");
+    assert_eq!(broken.to_string().lines().count(), 1, "the report is 1 line: {broken}");
 }
 
 fn log_with(flaw: Flaw) -> Result<(), Broken> {
     conformance::log_storage::all(|| {
         let disk = SharedDisk::default();
-        move || KeptLog::on(&disk, flaw, ShelfFlaw::None)
+        move || ReopenableLog::on(&disk, flaw, SnapshotFlaw::None)
     })
 }
 
@@ -27,25 +27,25 @@ pub(crate) fn crashes_of(flaw: Flaw) -> Result<(), Broken> {
         let disk = SharedDisk::default();
         move |fails_at| {
             lock(&disk).power = fails_at;
-            Ok(KeptLog::on(&disk, flaw, ShelfFlaw::None))
+            Ok(ReopenableLog::on(&disk, flaw, SnapshotFlaw::None))
         }
     })
 }
 
-fn snapshots_with(flaw: ShelfFlaw) -> Result<(), Broken> {
+fn snapshots_with(flaw: SnapshotFlaw) -> Result<(), Broken> {
     conformance::snapshot_storage::all(|| {
         let disk = SharedDisk::default();
-        move || KeptLog::on(&disk, Flaw::None, flaw)
+        move || ReopenableLog::on(&disk, Flaw::None, flaw)
     })
 }
 
 #[test]
-fn logs() {
+fn flawed_logs_are_rejected_with_promise() {
     let flaws = [
         (Flaw::TearsBatches, "LogStorage promise 1 (Atomic)"),
         (Flaw::WritesLate, "LogStorage promise 2 (Durable)"),
-        (Flaw::TakesAnyone, "LogStorage promise 5 (Attached)"),
-        (Flaw::DrawsStoreAgain, "LogStorage promise 5 (Attached)"),
+        (Flaw::AcceptsAnyOwner, "LogStorage promise 5 (Attached)"),
+        (Flaw::ChangesStoreId, "LogStorage promise 5 (Attached)"),
         (Flaw::SwapsBatches, "LogStorage promise 6 (Ordered)"),
         (Flaw::ReportsTooMuch, "LogStorage promise 6 (Ordered)"),
         (Flaw::AppendsOnly, "LogStorage promise 7 (Holes)"),
@@ -62,8 +62,8 @@ fn logs() {
 
 #[test]
 fn flawed_logs_under_power_failure_are_rejected() {
-    assert_breaks("LogStorage promise 2 (Durable)", crashes_of(Flaw::SpeaksTooSoon));
-    assert_breaks("LogStorage promise 3 (Poisoned)", crashes_of(Flaw::GoesOn));
+    assert_breaks("LogStorage promise 2 (Durable)", crashes_of(Flaw::AcknowledgesEarly));
+    assert_breaks("LogStorage promise 3 (Poisoned)", crashes_of(Flaw::ContinuesAfterFailure));
     assert_breaks("LogStorage promise 1 (Atomic)", crashes_of(Flaw::TearsBatches));
 }
 
@@ -71,19 +71,19 @@ fn flawed_logs_under_power_failure_are_rejected() {
 fn crash_suite_without_power_failure_fails() {
     let found = conformance::crashes(|| {
         let disk = SharedDisk::default();
-        move |_| Ok(KeptLog::on(&disk, Flaw::None, ShelfFlaw::None))
+        move |_| Ok(ReopenableLog::on(&disk, Flaw::None, SnapshotFlaw::None))
     });
     assert_breaks("The suite of crashes", found);
 }
 
 #[test]
-fn snapshots() {
+fn flawed_snapshots_are_rejected_with_promise() {
     let flaws = [
-        (ShelfFlaw::ShowsUnfinished, "SnapshotStorage promise 1 (All or nothing)"),
-        (ShelfFlaw::LastFinishedWins, "SnapshotStorage promise 2 (Newest wins)"),
-        (ShelfFlaw::PullsFromReaders, "SnapshotStorage promise 4 (Stable readers)"),
-        (ShelfFlaw::ReadsTooMuch, "SnapshotReader::read_at (bounds)"),
-        (ShelfFlaw::MixesDisks, "SnapshotStorage promise 5 (Resumed unchanged)"),
+        (SnapshotFlaw::ShowsUnfinished, "SnapshotStorage promise 1 (All or nothing)"),
+        (SnapshotFlaw::LastFinishedWins, "SnapshotStorage promise 2 (Newest wins)"),
+        (SnapshotFlaw::PullsFromReaders, "SnapshotStorage promise 4 (Stable readers)"),
+        (SnapshotFlaw::ReadsTooMuch, "SnapshotReader::read_at (bounds)"),
+        (SnapshotFlaw::MixesDisks, "SnapshotStorage promise 5 (Resumed unchanged)"),
     ];
     for (flaw, promise) in flaws {
         assert_breaks(promise, snapshots_with(flaw));
@@ -94,5 +94,5 @@ fn snapshots() {
 #[should_panic(expected = "LogStorage promise 5 (Attached): a new log is not empty")]
 fn nonempty_new_storage_is_rejected() {
     let disk = SharedDisk::default();
-    conformance::log_storage(|| || KeptLog::on(&disk, Flaw::None, ShelfFlaw::None));
+    conformance::log_storage(|| || ReopenableLog::on(&disk, Flaw::None, SnapshotFlaw::None));
 }

@@ -7,11 +7,11 @@ use bytes::{Bytes, BytesMut};
 use quorate::engine::SnapshotMark;
 use quorate::storage::{IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError};
 
-use crate::kept_log::{SharedDisk, lock};
+use crate::reopenable_log::{SharedDisk, lock};
 
 /// A deliberate bug in [`StoredSnapshots`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ShelfFlaw {
+pub(crate) enum SnapshotFlaw {
     None,
     /// A snapshot is visible from its first chunk on.
     ShowsUnfinished,
@@ -33,37 +33,37 @@ struct Finished {
 
 /// The newest finished snapshot, and the last partially received snapshot.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Shelf(Option<Arc<Finished>>, Option<(IncomingSnapshot, BytesMut)>);
+pub(crate) struct StoredSnapshots(Option<Arc<Finished>>, Option<(IncomingSnapshot, BytesMut)>);
 
-impl Shelf {
-    pub(crate) fn open(disk: &SharedDisk, flaw: ShelfFlaw) -> Box<dyn SnapshotStorage> {
-        Box::new(OpenShelf { disk: disk.clone(), flaw })
+impl StoredSnapshots {
+    pub(crate) fn open(disk: &SharedDisk, flaw: SnapshotFlaw) -> Box<dyn SnapshotStorage> {
+        Box::new(OpenSnapshots { disk: disk.clone(), flaw })
     }
 
-    fn put(&mut self, snapshot: Finished, flaw: ShelfFlaw) {
+    fn put(&mut self, snapshot: Finished, flaw: SnapshotFlaw) {
         let newer = self.0.as_ref().is_none_or(|old| old.mark.index <= snapshot.mark.index);
-        if newer || flaw == ShelfFlaw::LastFinishedWins {
+        if newer || flaw == SnapshotFlaw::LastFinishedWins {
             self.0 = Some(Arc::new(snapshot));
         }
     }
 }
 
-struct OpenShelf {
+struct OpenSnapshots {
     disk: SharedDisk,
-    flaw: ShelfFlaw,
+    flaw: SnapshotFlaw,
 }
 
 #[async_trait]
-impl SnapshotStorage for OpenShelf {
+impl SnapshotStorage for OpenSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let (disk, mark) = (self.disk.clone(), mark.clone());
         Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes: BytesMut::new(), delivery: None }))
     }
 
     async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let part = lock(&self.disk).shelf.1.clone();
+        let part = lock(&self.disk).stored_snapshots.1.clone();
         let alike = |part: &IncomingSnapshot| {
-            *part == *delivery || self.flaw == ShelfFlaw::MixesDisks && part.mark == delivery.mark
+            *part == *delivery || self.flaw == SnapshotFlaw::MixesDisks && part.mark == delivery.mark
         };
         let bytes = part.filter(|(part, _)| alike(part)).map(|(_, bytes)| bytes).unwrap_or_default();
         let (disk, mark, delivery) = (self.disk.clone(), delivery.mark.clone(), Some(delivery.clone()));
@@ -71,7 +71,7 @@ impl SnapshotStorage for OpenShelf {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let newest = lock(&self.disk).shelf.0.clone();
+        let newest = lock(&self.disk).stored_snapshots.0.clone();
         let read = |finished| Reading { disk: self.disk.clone(), flaw: self.flaw, finished };
         Ok(newest.map(|finished| Box::new(read(finished)) as Box<dyn SnapshotReader>))
     }
@@ -79,7 +79,7 @@ impl SnapshotStorage for OpenShelf {
 
 struct Writing {
     disk: SharedDisk,
-    flaw: ShelfFlaw,
+    flaw: SnapshotFlaw,
     mark: SnapshotMark,
     bytes: BytesMut,
     /// The identity of the transfer, if the snapshot comes from another node.
@@ -95,25 +95,25 @@ impl SnapshotWriter for Writing {
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
         self.bytes.extend_from_slice(&chunk);
         if let Some(delivery) = &self.delivery {
-            lock(&self.disk).shelf.1 = Some((delivery.clone(), self.bytes.clone()));
+            lock(&self.disk).stored_snapshots.1 = Some((delivery.clone(), self.bytes.clone()));
         }
-        if self.flaw == ShelfFlaw::ShowsUnfinished {
+        if self.flaw == SnapshotFlaw::ShowsUnfinished {
             let part = Finished { mark: self.mark.clone(), bytes: self.bytes.clone().freeze() };
-            lock(&self.disk).shelf.put(part, self.flaw);
+            lock(&self.disk).stored_snapshots.put(part, self.flaw);
         }
         Ok(())
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
         let whole = Finished { mark: self.mark, bytes: self.bytes.freeze() };
-        lock(&self.disk).shelf.put(whole, self.flaw);
+        lock(&self.disk).stored_snapshots.put(whole, self.flaw);
         Ok(())
     }
 }
 
 struct Reading {
     disk: SharedDisk,
-    flaw: ShelfFlaw,
+    flaw: SnapshotFlaw,
     finished: Arc<Finished>,
 }
 
@@ -128,10 +128,10 @@ impl SnapshotReader for Reading {
     }
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
-        let newest = lock(&self.disk).shelf.0.clone().filter(|_| self.flaw == ShelfFlaw::PullsFromReaders);
+        let newest = lock(&self.disk).stored_snapshots.0.clone().filter(|_| self.flaw == SnapshotFlaw::PullsFromReaders);
         let bytes = &newest.as_ref().unwrap_or(&self.finished).bytes;
         let from = bytes.len().min(offset as usize);
-        let more = usize::from(self.flaw == ShelfFlaw::ReadsTooMuch);
+        let more = usize::from(self.flaw == SnapshotFlaw::ReadsTooMuch);
         let upto = bytes.len().min(from + bytes_max + more);
         Ok(bytes.slice(from..upto))
     }

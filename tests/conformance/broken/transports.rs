@@ -28,26 +28,26 @@ enum Flaw {
     /// Sends all frames in 1 lane.
     OneLane,
     /// Reports success when the queue is full.
-    HasNoEnd,
+    Unbounded,
     /// Accepts frames of other clusters.
-    TakesStrangers,
+    AcceptsOtherClusters,
     /// Accepts frames to unknown nodes.
-    KnowsEverybody,
+    AcceptsUnknownPeers,
     /// Does not report refused peers.
     RefusesInSilence,
 }
 
-struct Meddled {
+struct Flawed {
     inner: LocalTransport,
     flaw: Flaw,
     arrivals: u64,
     held: VecDeque<TransportEvent>,
 }
 
-impl Transport for Meddled {
+impl Transport for Flawed {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         let mut identity = identity.clone();
-        if self.flaw == Flaw::TakesStrangers {
+        if self.flaw == Flaw::AcceptsOtherClusters {
             identity.cluster = ClusterName::new("everybody").expect("a name of 9 bytes");
         }
         self.inner.attach(&identity)
@@ -56,7 +56,7 @@ impl Transport for Meddled {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let lane = if self.flaw == Flaw::OneLane { Lane::Data } else { lane };
         match (self.inner.send(to, lane, frame), self.flaw) {
-            (Err(SendError::Full), Flaw::HasNoEnd) | (Err(SendError::UnknownPeer), Flaw::KnowsEverybody) => {
+            (Err(SendError::Full), Flaw::Unbounded) | (Err(SendError::UnknownPeer), Flaw::AcceptsUnknownPeers) => {
                 Ok(())
             }
             (sent, _) => sent,
@@ -110,17 +110,17 @@ async fn flawed_transports_are_rejected_with_promise() {
         (Flaw::MistakesSender, "Transport promise 1 (Integrity)"),
         (Flaw::Reorders, "Transport promise 2 (a good one keeps order"),
         (Flaw::Loses, "Transport promise 2 (a good one keeps order"),
-        (Flaw::HasNoEnd, "Transport promise 3 (Bounded)"),
+        (Flaw::Unbounded, "Transport promise 3 (Bounded)"),
         (Flaw::OneLane, "Transport promise 4 (Lanes)"),
-        (Flaw::TakesStrangers, "Transport promise 5 (Foreign nodes are rejected)"),
+        (Flaw::AcceptsOtherClusters, "Transport promise 5 (Foreign nodes are rejected)"),
         (Flaw::RefusesInSilence, "Transport promise 5 (Foreign nodes are rejected)"),
-        (Flaw::KnowsEverybody, "Transport::send (a frame for an unknown peer is refused)"),
+        (Flaw::AcceptsUnknownPeers, "Transport::send (a frame for an unknown peer is refused)"),
     ];
     for (flaw, promise) in flaws {
-        let meddled = |inner| Meddled { inner, flaw, arrivals: 0, held: VecDeque::new() };
+        let flawed = |inner| Flawed { inner, flaw, arrivals: 0, held: VecDeque::new() };
         let found = transport::all(async || {
             let network = LocalNetwork::new();
-            [1, 2, 3].map(|node| meddled(network.transport(node)))
+            [1, 2, 3].map(|node| flawed(network.transport(node)))
         });
         assert_breaks(promise, found.await);
     }

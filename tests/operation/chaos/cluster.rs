@@ -15,9 +15,9 @@ use tests::selected;
 
 /// A state machine that counts how often each number was applied.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Heard(BTreeMap<u64, u64>);
+pub(crate) struct Occurrences(BTreeMap<u64, u64>);
 
-impl StateMachine for Heard {
+impl StateMachine for Occurrences {
     type Command = (u64, Vec<u8>);
     type Response = ();
 
@@ -29,7 +29,7 @@ impl StateMachine for Heard {
 }
 
 pub(crate) struct Cluster {
-    nodes: Vec<Node<Heard>>,
+    nodes: Vec<Node<Occurrences>>,
     wires: BTreeMap<(u64, u64), Wire>,
     next: u64,
     answered: Vec<u64>,
@@ -53,7 +53,7 @@ impl Cluster {
         // Detect a dead peer within 1 s.
         let config = TcpConfig::default().silence_max(Duration::from_secs(1));
         let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
-            Node::builder("chaos", id, MEMBERS, Heard::default())
+            Node::builder("chaos", id, MEMBERS, Occurrences::default())
                 .storage(MemoryLog::new())
                 .transport(listener.with_peers(id, &peers[&id]).with_config(config.clone()))
                 .engine::<selected::Selected>()
@@ -68,7 +68,7 @@ impl Cluster {
         cluster
     }
 
-    fn node(&self, id: u64) -> &Node<Heard> {
+    fn node(&self, id: u64) -> &Node<Occurrences> {
         &self.nodes[id as usize - 1]
     }
 
@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     /// Injects `fault` into all connections to and from `victim`.
-    pub(crate) fn afflict(&self, victim: u64, fault: Fault) {
+    pub(crate) fn inject_fault(&self, victim: u64, fault: Fault) {
         let wires = self.wires.iter().filter(|((from, to), _)| *from == victim || *to == victim);
         wires.for_each(|(_, wire)| wire.set(fault));
     }
@@ -148,13 +148,13 @@ impl Cluster {
         self.write(1).await;
         let mut contents = Vec::new();
         for node in &self.nodes {
-            let heard = loop {
-                match node.read(Heard::clone).await {
-                    Ok(heard) => break heard,
+            let occurrences = loop {
+                match node.read(Occurrences::clone).await {
+                    Ok(occurrences) => break occurrences,
                     Err(_) => sleep(Duration::from_millis(50)).await,
                 }
             };
-            contents.push(heard);
+            contents.push(occurrences);
         }
         assert!(contents[0].0.values().all(|times| *times == 1), "something was written twice: {contents:?}");
         let missing = self.answered.iter().find(|number| !contents[0].0.contains_key(number));

@@ -24,7 +24,7 @@ fn acknowledged_writes_survive_every_fault() {
         ];
         for (round, fault) in faults.into_iter().enumerate() {
             let victim = round % 3 + 1;
-            cluster.afflict(victim as u64, fault);
+            cluster.inject_fault(victim as u64, fault);
             cluster.write_for(Duration::from_secs(4)).await;
             cluster.heal();
             cluster.write(10).await;
@@ -108,7 +108,7 @@ fn late_frames_of_old_connection_lose_no_acknowledged_write() {
 #[test]
 fn partitioned_leader_is_replaced() {
     on_a_cluster(async |cluster, leader, _| {
-        cluster.afflict(leader, Fault::Silent);
+        cluster.inject_fault(leader, Fault::Silent);
         cluster.write_at(leader % 3 + 1, 20).await;
     });
 }
