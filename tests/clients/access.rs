@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, Permission, Remote, Secret};
-use quorate::config::{ClientListenerConfig, ClientConfig};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::runtime::Role;
 use quorate::{Client, ClientListener, Error, NodeId};

@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate::client::Remote;
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
-use quorate::{ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine, snapshot_with_serde};
-use quorate::config::{ClientConfig, ClientListenerConfig};
+use quorate::{
+    ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tests::nodes::local_node;
@@ -43,6 +45,7 @@ impl Queryable for Counter {
 /// The number of initial members plus their replacements.
 const MEMBERS_MAX: usize = 6;
 
+/// A cluster of [`Counter`] nodes, each with a client listener.
 pub(crate) struct Cluster {
     pub(crate) network: LocalNetwork,
     pub(crate) members: Vec<Option<(Node<Counter>, ClientListener)>>,

@@ -1,10 +1,10 @@
 //! Clients and operators over TLS.
 
+use quorate::Client;
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, ClientCredentials, ClientTls, ListenerTls, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::{Client};
 use tests::authority::Authority;
 
 use crate::cluster::{Cluster, Counter, LONG};

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use quorate::admin::Membership;
 use quorate::client::{InProcess, Remote};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::{Client, NodeId};
-use quorate::config::{ClientConfig, ClientListenerConfig};
 use testkit::Random;
 
 use crate::cluster::{Cluster, Counter, LONG};
@@ -79,13 +79,17 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
     println!("{acknowledged} increments through {faults} faults in {:?}", begun.elapsed());
     assert_eq!(clients[0].query(&()).await, Ok(acknowledged), "the counter has the value that was answered");
     assert_eq!(seen, (1..=acknowledged).collect(), "each increment had an answer of its own");
-    assert!(acknowledged > 100 && faults > 3, "{acknowledged} increments through {faults} faults show nothing");
+    assert!(
+        acknowledged > 100 && faults > 3,
+        "{acknowledged} increments through {faults} faults show nothing"
+    );
 }
 
 pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let remote = cluster.client(no_deadline());
-    let near = Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), no_deadline());
+    let near =
+        Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), no_deadline());
     for round in 1..=30_u64 {
         let (writer, reader) = if round % 2 == 0 { (&remote, &near) } else { (&near, &remote) };
         assert_eq!(writer.execute(&1).await.unwrap().0, round);
@@ -111,7 +115,8 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
         "an answer that is not remembered reaches the client that waits for it"
     );
     let late = short_sessions.deadline(Duration::from_millis(1));
-    let client: Client<Counter> = Client::with_config(Remote::members("counters", [(1_u64, "127.0.0.1:1")]), late);
+    let client: Client<Counter> =
+        Client::with_config(Remote::members("counters", [(1_u64, "127.0.0.1:1")]), late);
     let refused = client.execute(&1).await.unwrap_err();
     assert!(!refused.may_have_happened(), "{refused}");
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate::client::{ClientRequest, Endpoint, Remote};
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::machine::{Index, Payload, SessionId};
 use quorate::storage::SessionOp;
 use quorate::{Client, Error, ReadLevel};
-use quorate::config::{ClientConfig, ClientListenerConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -45,9 +45,9 @@ pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>(
     let frames: [&[u8]; 5] = [
         &[0xff; 64],                                          // a length beyond all limits
         &[9, 0, 0, 0, 1, 2, 3, 4, 0, 0, 0, 0, 0, 0, 0, 0, 1], // a wrong checksum
-        &[0; 8], // an empty frame with a valid checksum
+        &[0; 8],                                              // an empty frame with a valid checksum
         &[1, 0, 0, 0, 0, 0, 0, 0, 7],                         // too short
-        &[64, 0, 0, 0, 0, 0, 0, 0], // a header without a body
+        &[64, 0, 0, 0, 0, 0, 0, 0],                           // a header without a body
     ];
     invalid.extend(frames.map(|frame| [hello("counters"), frame.to_vec()].concat()));
     for bytes in invalid {
@@ -213,7 +213,8 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
     let member = [(1_u64, cluster.address(1).to_string())];
     let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
     assert_eq!(client.execute(&1).await.unwrap().0, 1);
-    let words = tokio::time::timeout(Duration::from_secs(20), read_until_closed(&mut unauthenticated[0])).await;
+    let words =
+        tokio::time::timeout(Duration::from_secs(20), read_until_closed(&mut unauthenticated[0])).await;
     assert_eq!(words.expect("the oldest connection is closed"), b"");
 }
 

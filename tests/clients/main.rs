@@ -9,7 +9,7 @@ mod cluster;
 #[cfg(feature = "tls")]
 mod encrypted;
 mod exactly_once;
-mod ports;
+mod listeners;
 
 fn run(test: impl AsyncFnOnce()) {
     tests::in_time(240 + exactly_once::duration().as_secs(), test());
@@ -30,7 +30,7 @@ tests::on_every_engine! { tests::mount:
         expired_session_without_pending_effect_is_replaced,
         client_continues_while_all_members_are_replaced needs MembershipChange,
     }
-    ports {
+    listeners {
         invalid_input_is_refused_and_listener_stays_open,
         incomplete_request_delays_no_other_client,
         unread_responses_are_dropped_and_can_be_retried,

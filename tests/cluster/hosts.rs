@@ -145,8 +145,8 @@ pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() 
     let directory = tempfile::tempdir().unwrap();
     let start = || {
         let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
-        let host =
-            Host::builder("shop", 1).storage(SharedFileLog::open_with_config(directory.path(), config).unwrap());
+        let host = Host::builder("shop", 1)
+            .storage(SharedFileLog::open_with_config(directory.path(), config).unwrap());
         host.transport(LocalNetwork::new().transport(1)).engine::<E>().group_config(quick()).start().unwrap()
     };
     let host = start();

@@ -2,46 +2,31 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-mod addresses;
-mod backups;
-mod encodings;
-mod endings;
-mod faults;
+mod failures;
+mod harness;
 mod hosts;
-mod identity;
-mod initial_states;
-mod leadership;
-mod ledger;
-mod machines;
-mod membership;
-#[cfg(all(feature = "long", feature = "raft"))]
-mod moved_machines;
-#[cfg(all(feature = "raft", feature = "multi-paxos"))]
-mod moving;
-mod newcomers;
-mod parts;
-mod placement;
-mod reads;
+mod members;
+mod recovery;
 #[cfg(feature = "paxos")]
 mod registers;
-mod relays;
-mod restarts;
-mod rollbacks;
-mod room;
-mod sessions;
+mod requests;
+mod state_machines;
 mod status;
-mod submission;
-mod survivors;
 #[cfg(feature = "long")]
 mod upgrades;
-mod writes;
+
+use failures::{faults, full_disk, restarts, rollbacks, termination};
+use members::{addresses, joining, leadership, membership};
+use recovery::{backups, identity, initial_states, snapshot_transfer, unsafe_recovery};
+use requests::{batching, encodings, reads, sessions, writes};
+use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
     tests::in_time(180, test());
 }
 
 tests::on_every_engine! { tests::mount:
-    room {
+    full_disk {
         full_disk_refuses_writes_until_space_is_freed,
         full_disk_on_follower_does_not_stop_cluster,
         member_with_full_disk_still_votes needs Leader,
@@ -120,7 +105,7 @@ tests::on_every_engine! { tests::mount:
     addresses {
         admin_request_with_invalid_address_is_refused,
     }
-    newcomers {
+    joining {
         new_node_with_one_address_discovers_other_members needs MembershipChange,
     }
     leadership {
@@ -135,7 +120,7 @@ tests::on_every_engine! { tests::mount:
         run_until_returns_on_signal_or_failure,
         leader_with_hung_disk_steps_down needs Leader,
     }
-    endings {
+    termination {
         component_panic_stops_node_with_cause,
         panicked_node_releases_lock_and_thread,
         snapshot_storage_panic_stops_node_with_cause,
@@ -152,7 +137,7 @@ tests::on_every_engine! { tests::mount:
         nonblocking_machine_may_block_moves_to_thread_permanently,
         inline_machine_during_snapshot_applies_inline,
     }
-    submission {
+    batching {
         writes_across_several_polls_share_an_entry,
     }
     status {
@@ -164,13 +149,13 @@ tests::on_every_engine! { tests::mount:
         idle_session_expires_with_error,
         session_responses_survive_snapshots_and_restarts,
     }
-    relays {
+    snapshot_transfer {
         slightly_lagging_follower_gets_no_snapshot,
         delegated_snapshot_is_sent_only_by_follower needs Leader,
         delegate_failure_makes_leader_send_snapshot needs Leader,
         restarted_receiver_resumes_transfer needs Leader,
     }
-    survivors {
+    unsafe_recovery {
         cluster_bootstrapped_from_survivor_keeps_its_data,
         recovered_cluster_grows_and_refuses_former_members needs MembershipChange,
         survivor_with_longer_log_compares_greater,

@@ -148,7 +148,8 @@ async fn options_at_range_bounds_serve_and_go_idle() {
     });
     assert!(options.len() >= 4, "{options:?}");
     for (name, value) in options {
-        let (network, clock, done) = (LocalNetwork::new(), VirtualClock::begin(), Arc::new(AtomicU64::new(0)));
+        let (network, clock, done) =
+            (LocalNetwork::new(), VirtualClock::begin(), Arc::new(AtomicU64::new(0)));
         let mut nodes = Vec::new();
         for id in 1..=3_u64 {
             let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
@@ -181,10 +182,12 @@ async fn full_disk_and_panic_are_reported() {
     let (network, mode) = (LocalNetwork::new(), Arc::new(AtomicU8::new(WORKS)));
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
-        let log = ControlledLog { log: MemoryLog::new(), mode: if id == 1 { mode.clone() } else { Arc::default() } };
+        let log = ControlledLog {
+            log: MemoryLog::new(),
+            mode: if id == 1 { mode.clone() } else { Arc::default() },
+        };
         let settings = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
-        nodes
-            .push(Registers::start(settings, log, network.transport(id), SystemClock::new()).await.unwrap());
+        nodes.push(Registers::start(settings, log, network.transport(id), SystemClock::new()).await.unwrap());
     }
     let put = |value: &'static str| Change::Put(value.into());
     while nodes[0].change("a", put("1")).await.is_err() {}

@@ -8,8 +8,8 @@ use quorate::{NodeConfig, Status};
 use tests::nodes::lone_node;
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, in_memory, leader, number};
-use crate::parts::{FaultSwitch, Faulty, FaultPoint};
+use crate::harness::fault_injection::{FaultPoint, FaultSwitch, Faulty};
+use crate::harness::ledger::{Ledger, in_memory, leader, number};
 
 /// A timeout that suffices even on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -5,9 +5,9 @@ mod engines_and_machines;
 mod reopenable_log;
 
 use quorate::client::Secret;
+use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{FileLog, NodeId, Tcp};
-use quorate::config::{FileLogConfig, TcpConfig};
 use storage_file::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
 
@@ -38,8 +38,7 @@ fn file_log_when_the_power_fails() {
             disk.crash();
             let power_off_at = fails_at.map(|n| disk.counts().operations + n);
             disk.set_faults(Faults { power_off_at, ..Faults::default() });
-            let config =
-                FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(true);
+            let config = FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(true);
             FileLog::open_in_with_config(disk.folder("/log"), config)
         }
     });
@@ -76,11 +75,12 @@ async fn over_tcp_with(secure: impl Fn(NodeId, Tcp) -> Tcp) -> [Tcp; 3] {
     let peers: Vec<_> = listeners.iter().map(|(node, listener)| (*node, listener.local_addr())).collect();
     // Smaller queues fill sooner.
     let (data_queue_bytes_max, bulk_queue_bytes_max) = (24 << 20, 24 << 20);
-    let config = TcpConfig::default().data_queue_bytes_max(data_queue_bytes_max).bulk_queue_bytes_max(bulk_queue_bytes_max);
+    let config = TcpConfig::default()
+        .data_queue_bytes_max(data_queue_bytes_max)
+        .bulk_queue_bytes_max(bulk_queue_bytes_max);
     let ends = listeners.into_iter();
-    let ends = ends.map(|(node, listener)| {
-        secure(node, listener.with_peers(node, &peers).with_config(config.clone()))
-    });
+    let ends = ends
+        .map(|(node, listener)| secure(node, listener.with_peers(node, &peers).with_config(config.clone())));
     ends.collect::<Vec<_>>().try_into().expect("three ends")
 }
 

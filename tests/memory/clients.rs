@@ -14,8 +14,7 @@ use quorate::machine::Raw;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine,
-    snapshot_with_serde,
+    ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine, snapshot_with_serde,
 };
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
@@ -23,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    SERIAL, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
+    BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, assert_within, config, held_bytes, most_held, write,
 };
 
 const KIB: usize = 1 << 10;

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use futures::future::join_all;
 use quorate::admin::NewCluster;
 use quorate::backup::restore_backup;
+use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Raw, Snapshot};
-use quorate::{ApplyContext, FileLog, Node, NodeId, NodeConfig, StateMachine, Tcp, snapshot_with_serde};
-use quorate::config::{FileLogConfig};
+use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, Tcp, snapshot_with_serde};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tests::nodes::lone_node;
 use tests::ports::free_ports;
@@ -55,7 +55,12 @@ impl StateMachine for Weight {
 
 /// Returns a node configuration with the budgets of [`BUDGETS_BYTES`].
 fn config() -> NodeConfig {
-NodeConfig::default().inflight_bytes_max(MIB).cache_bytes_max(MIB).apply_bytes_max(MIB).command_bytes_max(MIB).request_bytes_max(2 * MIB)
+    NodeConfig::default()
+        .inflight_bytes_max(MIB)
+        .cache_bytes_max(MIB)
+        .apply_bytes_max(MIB)
+        .command_bytes_max(MIB)
+        .request_bytes_max(2 * MIB)
 }
 
 async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
@@ -63,8 +68,7 @@ async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
     let peers: Vec<(u64, String)> = peers.collect();
     let mut nodes = Vec::new();
     for (id, _) in &peers {
-        let segments =
-            FileLogConfig::default().segment_bytes(MIB as u64);
+        let segments = FileLogConfig::default().segment_bytes(MIB as u64);
         let log = FileLog::open_with_config(dir.join(id.to_string()), segments).unwrap();
         let node = Node::builder("weights", *id, [1, 2, 3], Weight::default()).storage(log);
         let transport = Tcp::bind(*id, &peers).await.unwrap();
@@ -191,7 +195,8 @@ async fn move_between_writes(node: &Node<BlobStore>, mut from: DuplexStream, to:
 async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let dir = tempfile::tempdir().unwrap();
-    let node = lone_node("shelf", BlobStore::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
+    let node =
+        lone_node("shelf", BlobStore::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
     let node = node.engine::<E>().config(config()).start().unwrap();
     while held_bytes() < STATE_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();

@@ -15,7 +15,7 @@ use tests::proxy::{Fault, Wire};
 use tokio::time::timeout;
 
 use crate::{
-    SERIAL, BUDGETS_BYTES, CONSTANT_BYTES, MIB, Weight, assert_within, held_bytes, most_held, config, write,
+    BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, assert_within, config, held_bytes, most_held, write,
 };
 
 const LIMIT_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);

@@ -59,8 +59,14 @@ impl Cluster {
     fn start() -> Self {
         let [heartbeat, election_timeout_min, election_timeout_max] =
             [20, 300, 600].map(Duration::from_millis);
-        let config = NodeConfig::default().heartbeat(heartbeat).election_timeout_min(election_timeout_min).election_timeout_max(election_timeout_max);
-        let (network, clocks) = (LocalNetwork::new(), vec![SkewedClock::default(), SkewedClock::default(), SkewedClock::default()]);
+        let config = NodeConfig::default()
+            .heartbeat(heartbeat)
+            .election_timeout_min(election_timeout_min)
+            .election_timeout_max(election_timeout_max);
+        let (network, clocks) = (
+            LocalNetwork::new(),
+            vec![SkewedClock::default(), SkewedClock::default(), SkewedClock::default()],
+        );
         let nodes = (1..=3).zip(&clocks).map(|(id, clock)| {
             let node = local_node(&network, "clocks", id, &[1, 2, 3], Times::default());
             node.clock(clock.clone()).config(config.clone()).start().unwrap()
@@ -88,10 +94,7 @@ impl Cluster {
 /// A leader whose clock is behind refuses no write, and a leader whose clock is ahead expires nothing early.
 #[tokio::test]
 async fn leader_with_wrong_clock_keeps_log_time_correct() {
-    if !selected::can_take(
-        "leader_with_wrong_clock_keeps_log_time_correct",
-        Needs::Leader,
-    ) {
+    if !selected::can_take("leader_with_wrong_clock_keeps_log_time_correct", Needs::Leader) {
         return;
     }
     let cluster = Cluster::start();
@@ -141,7 +144,9 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), waited).await.expect("the leader warns and transfers leadership");
+        tokio::time::timeout(Duration::from_secs(30), waited)
+            .await
+            .expect("the leader warns and transfers leadership");
         assert_eq!(cluster.nodes.iter().filter(|node| warns(node)).count(), 1);
     }
 }

@@ -33,6 +33,7 @@ struct Line {
     text: String,
 }
 
+/// A `tracing` layer that stores all events.
 #[derive(Clone, Default)]
 struct Capture(Arc<Mutex<Vec<Line>>>);
 
@@ -107,7 +108,10 @@ async fn one_line_per_event_and_none_per_entry() {
         assert!(leaders(&capture.info_lines()) >= 1, "{:?}", capture.info_lines());
     }
     for line in capture.lines().iter().filter(|line| line.level <= Level::DEBUG) {
-        assert!(line.spans.iter().any(|span| span.starts_with("node ")), "the line does not name its node: {line:?}");
+        assert!(
+            line.spans.iter().any(|span| span.starts_with("node ")),
+            "the line does not name its node: {line:?}"
+        );
     }
 
     let before = capture.lines().len();
@@ -121,8 +125,8 @@ async fn one_line_per_event_and_none_per_entry() {
         let led = leaders(&capture.info_lines());
         let leader = leader_of(&nodes).await;
         nodes[leader].shutdown().await;
-        let rest = nodes[(leader + 1) % 3].clone();
-        tokio::time::timeout(Duration::from_secs(60), rest.propose(1)).await.unwrap().unwrap();
+        let follower = nodes[(leader + 1) % 3].clone();
+        tokio::time::timeout(Duration::from_secs(60), follower.propose(1)).await.unwrap().unwrap();
         assert!(leaders(&capture.info_lines()) > led, "the new leader is logged: {:?}", capture.info_lines());
     }
 }
@@ -167,7 +171,12 @@ async fn leadership_loss_is_logged_with_cause() {
         "{:?}",
         capture.info_lines()
     );
-    assert_eq!(count_lines(&capture, second, "lost leadership"), 1, "in one line: {:?}", capture.info_lines());
+    assert_eq!(
+        count_lines(&capture, second, "lost leadership"),
+        1,
+        "in one line: {:?}",
+        capture.info_lines()
+    );
 }
 
 #[tokio::test]
@@ -182,14 +191,17 @@ async fn every_line_names_its_cluster() {
         assert!(capture.info_lines().iter().any(of_it), "{:?}", capture.info_lines());
     }
     for line in capture.lines() {
-        assert!(line.spans.iter().any(|span| span.contains("cluster=")), "the line does not name its node: {line:?}");
+        assert!(
+            line.spans.iter().any(|span| span.contains("cluster=")),
+            "the line does not name its node: {line:?}"
+        );
     }
 }
 
 /// A state machine that logs when it applies a command, writes a snapshot or reads a snapshot.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Talkative {
-    #[serde(with = "aloud")]
+    #[serde(with = "logged_u64")]
     applied: u64,
 }
 
@@ -274,7 +286,8 @@ async fn lines_from_other_threads_name_their_node() {
 #[cfg(feature = "file")]
 #[tokio::test]
 async fn storage_warnings_name_their_node() {
-    use quorate::FileLog; use quorate::config::FileLogConfig;
+    use quorate::FileLog;
+    use quorate::config::FileLogConfig;
     use storage_file::faulty::{Failure, FaultPlan, Operation};
 
     let capture = global_capture();
@@ -283,8 +296,10 @@ async fn storage_warnings_name_their_node() {
         let plan = FaultPlan::default();
         let directory = plan.over(storage_file::simulated::SimulatedDisk::new(nth).folder("/log"));
         let config = FileLogConfig::default().segment_bytes(1 << 20);
-        let node =
-            lone_node("files", Sum(0)).storage(FileLog::open_in_with_config(directory, config).unwrap()).start().unwrap();
+        let node = lone_node("files", Sum(0))
+            .storage(FileLog::open_in_with_config(directory, config).unwrap())
+            .start()
+            .unwrap();
         node.propose(1).await.unwrap();
         node.take_snapshot().await.unwrap();
         node.propose(1).await.unwrap();
@@ -352,28 +367,36 @@ async fn transport_names_its_node_and_logs_refusal_once() {
 #[cfg(feature = "client")]
 #[tokio::test]
 async fn client_without_leader_logs_reason() {
-    
-    use quorate::Client; use quorate::client::Remote; use quorate::config::{ClientConfig, ClientListenerConfig};
+    use quorate::Client;
+    use quorate::client::Remote;
+    use quorate::config::{ClientConfig, ClientListenerConfig};
 
     let (capture, _guard) = Capture::of_this_thread();
     let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =
         [10, 50, 100, 200].map(Duration::from_millis);
-    let config = NodeConfig::default().heartbeat(heartbeat).election_timeout_min(election_timeout_min).election_timeout_max(election_timeout_max).request_deadline(request_deadline);
+    let config = NodeConfig::default()
+        .heartbeat(heartbeat)
+        .election_timeout_min(election_timeout_min)
+        .election_timeout_max(election_timeout_max)
+        .request_deadline(request_deadline);
     let node = local_node(&LocalNetwork::new(), "sums", 1, &[1, 2], Sum(0)).config(config).start().unwrap();
     let port = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
     let client_config = ClientConfig::default().deadline(Duration::from_secs(1));
-    let client: Client<Sum> = Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), client_config);
+    let client: Client<Sum> =
+        Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), client_config);
     client.execute(&1).await.unwrap_err();
     let info_lines = capture.info_lines();
-    let why =
-        info_lines.iter().filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
+    let why = info_lines
+        .iter()
+        .filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
     assert_eq!(why.count(), 1, "{info_lines:?}");
 }
 
 #[tokio::test]
 async fn new_log_without_named_engine_logs_default() {
     let (capture, _guard) = Capture::of_this_thread();
-    let info_lines = || capture.info_lines().iter().filter(|line| line.text.contains("no engine was named")).count();
+    let info_lines =
+        || capture.info_lines().iter().filter(|line| line.text.contains("no engine was named")).count();
     let _named = lone_node("named", Sum(0)).start().unwrap();
     assert_eq!(info_lines(), 0);
     let _unnamed = lone_node("unnamed", Sum(0)).engine::<AutoEngine>().start().unwrap();

@@ -16,7 +16,7 @@ use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::{Host, NodeConfig};
 use tests::nodes::{lone_node, three_nodes};
 use tests::selected;
-use tests::{virtual_clock::VirtualClock, stop, sum::Sum};
+use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
 use tokio::time::sleep;
 
 /// Returns the metric names in `docs/monitoring.md`.

@@ -23,6 +23,7 @@ pub(crate) struct Counts {
     pub(crate) connections: u64,
 }
 
+/// A source of directories, transports and proxies that count their operations.
 #[derive(Default)]
 pub(crate) struct IoCounter {
     disks: FaultPlan,
@@ -34,7 +35,7 @@ pub(crate) struct IoCounter {
 
 impl IoCounter {
     /// Opens a directory whose writes and syncs are counted.
-    pub(crate) fn folder(&self, path: &Path) -> Arc<dyn Folder> {
+    pub(crate) fn directory(&self, path: &Path) -> Arc<dyn Folder> {
         self.disks.over(Arc::new(RealFolder::open(path).expect("a directory")))
     }
 

@@ -1,9 +1,9 @@
 //! Every configuration that passes validation works: the cluster serves clients, and does little work when idle.
 
 mod awaited;
-mod members;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 mod io_counter;
+mod members;
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 mod served;
 mod values;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::awaited::Awaited;
 use crate::values::{Choose, ENDS, assert_none, drawn, ends, names, seeds};
-use tests::virtual_clock::{VirtualClock, NEVER};
+use tests::virtual_clock::{NEVER, VirtualClock};
 use tests::watched::Watched;
 
 const INITIAL_MEMBERS: u64 = 3;

@@ -93,12 +93,15 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
     let dir = tempfile::tempdir().expect("a directory");
     let listeners = try_join_all((0..MEMBERS).map(|_| Tcp::listen("127.0.0.1:0"))).await.expect("free ports");
     let mut io_counter = IoCounter::default();
-    let peers: Peers =
-        (1_u64..).zip(&listeners).map(|(id, listener)| (id, io_counter.relay(listener.local_addr()))).collect();
+    let peers: Peers = (1_u64..)
+        .zip(&listeners)
+        .map(|(id, listener)| (id, io_counter.relay(listener.local_addr())))
+        .collect();
     let (mut nodes, ms) = (Vec::new(), Duration::from_millis);
     let config = NodeConfig::default().heartbeat(HEARTBEAT).election_timeout_min(ms(250));
     for (id, listener) in (1_u64..).zip(listeners) {
-        let log = FileLog::open_in_with_config(io_counter.folder(&dir.path().join(id.to_string())), configs.log);
+        let log =
+            FileLog::open_in_with_config(io_counter.directory(&dir.path().join(id.to_string())), configs.log);
         let builder = Node::builder("options", id, 1..=MEMBERS, ByteCounter::default())
             .storage(log.map_err(|error| format!("its log does not open: {error}"))?)
             .transport(io_counter.transport(listener.with_peers(id, &peers).with_config(configs.tcp.clone())))
@@ -156,7 +159,8 @@ async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
         counts = io_counter.take();
         let idle_time = begun.elapsed();
         let idle_max = IDLE_OPERATIONS_PER_SECOND * idle_time.as_secs();
-        let frames_max = idle_max + ((idle_time.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
+        let frames_max =
+            idle_max + ((idle_time.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
         let disks_idle = counts.writes <= idle_max && counts.syncs <= idle_max;
         let sockets_idle = counts.frames <= frames_max && counts.bytes <= frames_max * FRAME_BYTES_MAX;
         if disks_idle && sockets_idle && counts.connections == 0 {

@@ -14,7 +14,8 @@ fn cargo(package: &str, arguments: &[&str]) -> Output {
     lock_file.lock().expect("it can be locked");
     fs::copy(tests::root().join("Cargo.lock"), directory.join("Cargo.lock"))
         .expect("the lock file can be copied");
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("the path is in the target directory");
+    let target =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("the path is in the target directory");
     let mut command = Command::new(env!("CARGO"));
     command.args(arguments).current_dir(directory).env("CARGO_TARGET_DIR", target);
     command.env("CARGO_TERM_COLOR", "never").output().expect("cargo runs")
@@ -56,7 +57,10 @@ fn mistakes_produce_clear_compiler_messages() {
         let output_text = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{name} compiles");
         for sentence in expected {
-            assert!(output_text.contains(sentence), "{name} should say {sentence:?}, but says:\n{output_text}");
+            assert!(
+                output_text.contains(sentence),
+                "{name} should say {sentence:?}, but says:\n{output_text}"
+            );
         }
         programs += 1;
     }
@@ -80,5 +84,8 @@ fn external_broken_storage_fails_with_promise_name() {
     let output = cargo("broken_storage", &["test", "--quiet", "--lib"]);
     let output_text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "it passes:\n{output_text}");
-    assert!(output_text.contains("LogStorage promise ") && output_text.contains("(Durable)"), "{output_text}");
+    assert!(
+        output_text.contains("LogStorage promise ") && output_text.contains("(Durable)"),
+        "{output_text}"
+    );
 }

@@ -28,9 +28,7 @@ fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
     pair
 }
 
-pub(crate) fn lost_admin_request_is_retried<
-    E: Engine,
->() {
+pub(crate) fn lost_admin_request_is_retried<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
     pair.pass(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);

@@ -48,7 +48,6 @@ pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
 
 /// At each snapshot, [`Trio`] checks that the durable log contains the snapshot's last entry.
 pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
-    
     let (mut trio, at) = stalled::<E>(running_ahead().snapshot_every_entries(1));
     assert!(trio.is_answered(2), "{}", E::NAME);
     trio.propose(at, 3);

@@ -139,9 +139,7 @@ pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
 
 /// A full disk is reported before a write fails, so commands that are not in the log yet are refused without effect, on any node.
 /// The test drops the leadership transfer request.
-pub(crate) fn leader_with_full_disk_refuses_all_proposals<
-    E: Engine,
->() {
+pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     const OF_THE_ENGINE: u8 = 1;
     let mut pair = Pair::<E>::elected();
     pair.write(1);

@@ -9,10 +9,10 @@ use quorate::engine::Engine;
 use quorate::machine::SessionId;
 use quorate::runtime::Role;
 use quorate::storage::SessionOp;
-use quorate::{ApplyContext, Error, NodeId, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Error, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-use crate::trio::{STEP, Trio, HANDSHAKE};
+use crate::trio::{HANDSHAKE, STEP, Trio};
 
 const FORWARD: u8 = 2;
 const FORWARD_REFUSED: u8 = 3;
@@ -185,6 +185,18 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
         assert!(others.is_empty(), "{}, leads: {leads}: {others:?}", E::NAME);
         assert_eq!(trio.last_administered(), Some(&Ok(())));
     }
+}
+
+/// Bounds in virtual time how long the removal of the leader interrupts writes.
+pub(crate) fn write_after_leader_removal_completes_within_two_election_timeouts<E: Engine>() {
+    let (mut trio, leader, follower, _) = led::<E>();
+    let deadline = trio.now + 2 * NodeConfig::default().election_timeout_max;
+    trio.ask(leader, AdminRequest::Remove { node: NodeId(leader) });
+    trio.pass_until(|trio| trio.last_administered().is_some());
+    assert_eq!(trio.last_administered(), Some(&Ok(())), "{}", E::NAME);
+    trio.propose(follower, 7);
+    trio.pass_until(|trio| trio.is_answered(7));
+    assert!(trio.now < deadline, "{}: acknowledged at {:?}, after {deadline:?}", E::NAME, trio.now);
 }
 
 /// The member has not learned of its removal, and still forwards to the leader.

@@ -4,18 +4,18 @@
 
 mod addresses;
 mod admin_requests;
-mod ahead;
-mod carried;
+mod apply_ahead;
+mod edge_cases;
 mod forwarded;
+mod full_disk;
 mod leadership;
-mod moments;
 /// Only Raft removes entries from a log; a slot of Paxos is overwritten in place.
 #[cfg(feature = "raft")]
 mod overwritten;
 mod pair;
 mod rolled_back;
-mod room;
 mod sessions;
+mod slow_snapshots;
 mod snapshots;
 mod stepped;
 mod trio;
@@ -32,12 +32,12 @@ tests::on_every_engine! { tests::mount:
         addresses_are_not_logged_while_a_version_is_unknown needs MembershipChange,
         shared_address_is_logged_for_one_member_only needs MembershipChange,
     }
-    ahead {
+    apply_ahead {
         apply_by_default_waits_for_local_disk,
         apply_ahead_with_stalled_disk_responds,
         snapshot_with_apply_ahead_waits_for_disk,
     }
-    carried {
+    slow_snapshots {
         follower_on_slow_link_catches_up_under_load,
         retained_log_is_released_on_catch_up_or_full_disk,
     }
@@ -62,6 +62,7 @@ tests::on_every_engine! { tests::mount:
         unsent_proposal_without_leader_fails_without_effect needs Leader,
         forwarding_resumes_on_message_from_leader needs Leader,
         writes_during_removal_end_with_known_outcome needs MembershipChange,
+        write_after_leader_removal_completes_within_two_election_timeouts needs MembershipChange,
         forward_from_removed_member_is_refused needs MembershipChange,
         proposal_that_overtakes_the_handshake_is_retried needs MembershipChange,
     }
@@ -71,7 +72,7 @@ tests::on_every_engine! { tests::mount:
         leader_stepping_down_reports_disk_or_quorum needs Leader,
         suspended_leader_reports_higher_term needs Leader,
     }
-    moments {
+    edge_cases {
         snapshot_newer_than_log_is_installed_at_start,
         applied_index_ahead_of_engine_is_tolerated,
         response_to_earlier_incarnation_confirms_no_read needs Leader,
@@ -90,7 +91,7 @@ tests::on_every_engine! { tests::mount:
         witness_that_returns_late_still_detects_the_rollback,
         restarts_and_replayed_reports_stop_no_node,
     }
-    room {
+    full_disk {
         follower_with_full_disk_refuses_entries_and_keeps_following needs Leader,
         member_with_full_disk_does_not_block_elections needs Leader,
     }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, ApplyWork, OutgoingFrame};
-use quorate::{NodeConfig, Error, NodeId};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Generation, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::{Role, StoreId};
 use quorate::transport::{Frame, Incarnation};
+use quorate::{Error, NodeConfig, NodeId};
 use testkit::protocol::voters;
 
 use crate::stepped::{SteppedReplica, Store};
@@ -23,6 +23,7 @@ fn bootstrapped(count: u64) -> Membership {
         .fold(voters(1..=count), |members, id| members.with_store(NodeId(id), STORE).expect("a member"))
 }
 
+/// Returns the mark of a snapshot at `index`, in the first generation of a 3-node cluster.
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let generation = Generation::new(1, NodeId(1));
     SnapshotMark { index: Index(index), generation, membership: bootstrapped(3) }
@@ -36,6 +37,7 @@ pub(crate) fn member<E: Engine>(id: u64, count: u64, snapshot: Option<SnapshotMa
     SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), config, engine, Time::ZERO)
 }
 
+/// Nodes 1 and 2 of a 3-node cluster in virtual time. Node 3 does not run.
 pub(crate) struct Pair<E: Engine> {
     pub(crate) leader: SteppedReplica<E>,
     pub(crate) follower: SteppedReplica<E>,
@@ -129,8 +131,10 @@ impl<E: Engine> Pair<E> {
     }
 
     pub(crate) fn restart_follower(&mut self) {
-        let store = self.follower.store.clone(); let (config, engine) = (NodeConfig::default(), E::Options::default());
-        self.follower = SteppedReplica::start(2, Incarnation(2), store, bootstrapped(3), config, engine, Time::ZERO);
+        let store = self.follower.store.clone();
+        let (config, engine) = (NodeConfig::default(), E::Options::default());
+        self.follower =
+            SteppedReplica::start(2, Incarnation(2), store, bootstrapped(3), config, engine, Time::ZERO);
         self.run(4);
     }
 

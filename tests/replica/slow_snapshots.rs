@@ -12,7 +12,8 @@ use super::trio::{STEP, Trio};
 /// Starts 3 members, of which 1 lags and is receiving a snapshot. The transfer outlasts the next 2 snapshots of the other members.
 /// Also returns the IDs of the leader (node 1 without a leader) and of the lagging member.
 fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
-    let mut trio = Trio::<E>::with_config(0, NodeConfig::default().snapshot_every_entries(20).keep_bytes(1000));
+    let mut trio =
+        Trio::<E>::with_config(0, NodeConfig::default().snapshot_every_entries(20).keep_bytes(1000));
     trio.decide(1, 1);
     let at = trio.leader_of(1).max(1);
     let behind = at % 3 + 1;

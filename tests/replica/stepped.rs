@@ -5,13 +5,13 @@ use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
 use node::{ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup};
-use quorate::{NodeConfig, NodeId};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Entry, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::{ClusterName, StoreId};
 use quorate::storage::{Identity, Recovered};
 use quorate::transport::{Frame, Incarnation, TransportEvent};
+use quorate::{NodeConfig, NodeId};
 use testkit::protocol::EngineDisk;
 
 /// A snapshot: its mark, and the first byte of each applied command.
@@ -66,14 +66,25 @@ impl<E: Engine> SteppedReplica<E> {
         id: u64,
         incarnation: Incarnation,
         mut store: Store,
-        initial_members: Membership, config: NodeConfig, engine: E::Options,
+        initial_members: Membership,
+        config: NodeConfig,
+        engine: E::Options,
         now: Time,
     ) -> Self {
         store.log.crash();
         let cluster = ClusterName::new("stepped").unwrap();
         let identity = Identity { cluster, node: NodeId(id), engine: E::NAME, store: store.id, incarnation };
         let (snapshot, state) = store.snapshot.clone().unzip();
-        let setup = ReplicaSetup { identity, initial_members, snapshot, now, seed: now.0 + id, config, engine, is_hosted: false };
+        let setup = ReplicaSetup {
+            identity,
+            initial_members,
+            snapshot,
+            now,
+            seed: now.0 + id,
+            config,
+            engine,
+            is_hosted: false,
+        };
         let (outline, is_substitute) = (store.log.durable().outline().clone(), store.is_substitute);
         let recovered = Recovered { store: store.id, outline, is_substitute, notes: Vec::new() };
         let (replica, state) = (Replica::new(setup, recovered).unwrap(), state.unwrap_or_default());

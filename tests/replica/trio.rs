@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use node::{Action, AdminRequest, OutgoingFrame};
-use quorate::{NodeConfig, Error, NodeId};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Time};
 use quorate::machine::LogTime;
 use quorate::runtime::StoreId;
 use quorate::storage::SessionOp;
 use quorate::transport::{Frame, Incarnation, Lane, TransportEvent};
+use quorate::{Error, NodeConfig, NodeId};
 use testkit::protocol::voters;
 
 use crate::pair::kind;
 use crate::stepped::{SteppedReplica, Store};
 
+/// A cluster of 3 replicas in virtual time, which a test steps by hand.
 pub(crate) struct Trio<E: Engine> {
     members: BTreeMap<u64, SteppedReplica<E>>,
     pub(crate) now: Time,
@@ -37,7 +38,7 @@ pub(crate) struct Trio<E: Engine> {
     /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender, receiver, frame.
     delayed: Vec<(Time, u64, u64, Frame)>,
     config: NodeConfig,
-/// The tickets of the acknowledged commands.
+    /// The tickets of the acknowledged commands.
     answered: BTreeSet<u8>,
     /// The number of reads that became ready to execute.
     pub(crate) reads: usize,
@@ -52,10 +53,12 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) recorded: Option<Vec<(u64, u64, Frame)>>,
 }
 
+/// The frame kind with which a node introduces its store and asks for the store of a peer.
 const STORE_QUERY: u8 = 10;
 /// The frame kind of the handshake messages, including a verdict on a store.
 pub(crate) const HANDSHAKE: u8 = 11;
 const KNOWN_BY: u8 = 2;
+/// The interval by which [`Trio::pass`] advances time.
 pub(crate) const STEP: Duration = Duration::from_millis(20);
 
 impl<E: Engine> Trio<E> {
@@ -109,6 +112,7 @@ impl<E: Engine> Trio<E> {
         self.start(id, disk);
     }
 
+    /// Starts node `id` on `disk`, in place of any earlier node with that ID.
     pub(crate) fn start(&mut self, id: u64, disk: Store) {
         self.start_given(id, disk, voters(1..=3));
     }
@@ -132,8 +136,10 @@ impl<E: Engine> Trio<E> {
 
     fn start_given(&mut self, id: u64, disk: Store, initial_members: Membership) {
         let (now, config, engine) = (self.now, self.config.clone(), E::Options::default());
-        self.members
-            .insert(id, SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, config, engine, now));
+        self.members.insert(
+            id,
+            SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, config, engine, now),
+        );
     }
 
     pub(crate) fn disk(&self, id: u64) -> &Store {
@@ -220,6 +226,7 @@ impl<E: Engine> Trio<E> {
         );
     }
 
+    /// Proposes a 1-byte command at node `id`. The byte is also the ticket under which the outcome is recorded.
     pub(crate) fn propose(&mut self, id: u64, command: u8) {
         self.members.get_mut(&id).unwrap().propose(self.now, Bytes::copy_from_slice(&[command]), command);
     }
@@ -284,6 +291,7 @@ impl<E: Engine> Trio<E> {
         self.failed.get(&ticket)
     }
 
+    /// Advances time by `time`, and runs 6 rounds per [`STEP`].
     pub(crate) fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {

@@ -32,7 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn find() -> Option<PathBuf> {
     let directories: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
-    let mut programs = NAMES.iter().flat_map(|name| directories.iter().map(move |directory| directory.join(name)));
+    let mut programs =
+        NAMES.iter().flat_map(|name| directories.iter().map(move |directory| directory.join(name)));
     programs.find(|program| program.is_file())
 }
 

@@ -45,14 +45,14 @@ macro_rules! each {
 /// in scope.
 #[macro_export]
 macro_rules! mount {
-    ($name:ident, $engine:ty, $($chapter:ident { $($test:ident $(needs $needs:ident)?),+ $(,)? })+) => {
+    ($name:ident, $engine:ty, $($module:ident { $($test:ident $(needs $needs:ident)?),+ $(,)? })+) => {
         mod $name {
-            $(mod $chapter {
+            $(mod $module {
                 $(#[test]
                 fn $test() {
-                    let name = concat!(stringify!($chapter), "::", stringify!($test));
+                    let name = concat!(stringify!($module), "::", stringify!($test));
                     if $crate::engines::can_take::<$engine>(name, $crate::needs!($($needs)?)) {
-                        super::super::run(super::super::$chapter::$test::<$engine>);
+                        super::super::run(super::super::$module::$test::<$engine>);
                     }
                 })+
             })+
@@ -99,7 +99,7 @@ impl Needs {
 }
 
 /// The golden list of all skipped tests, with reasons.
-const SKIPS: &str = include_str!("skips.txt");
+const SKIPS: &str = include_str!("../skips.txt");
 
 /// Returns true if engine `E` can run `test`, which may also name a part of a test.
 ///

@@ -4,7 +4,6 @@
 pub mod authority;
 pub mod browser;
 pub mod engines;
-pub mod virtual_clock;
 #[cfg(target_os = "linux")]
 pub mod keepalive;
 #[cfg(feature = "__engine")]
@@ -16,7 +15,14 @@ pub mod proxy;
 #[cfg(feature = "__engine")]
 pub mod selected;
 pub mod sum;
+pub mod virtual_clock;
 pub mod watched;
+
+/// The former path of [`virtual_clock`].
+#[doc(hidden)]
+pub mod imagined {
+    pub use crate::virtual_clock::{NEVER, VirtualClock as Imagined};
+}
 
 use std::path::Path;
 use std::time::Duration;

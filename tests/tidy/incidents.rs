@@ -26,8 +26,8 @@ fn exists(name: &str, sources: &[Source]) -> bool {
     let Some((place, test)) = name.split_once("::") else {
         return root().join(name).exists() || sources.iter().any(|source| source.has_function(name));
     };
-    let chapter = format!("raft/tests/protocol/{place}.rs");
-    sources.iter().any(|source| [place, &chapter].contains(&&*source.path) && source.has_function(test))
+    let module_path = format!("raft/tests/protocol/{place}.rs");
+    sources.iter().any(|source| [place, &module_path].contains(&&*source.path) && source.has_function(test))
 }
 
 fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {

@@ -6,9 +6,9 @@ mod import_cycles;
 mod incidents;
 mod pages;
 mod patterns;
-mod storage_errors;
-mod source_files;
 mod skips;
+mod source_files;
+mod storage_errors;
 mod tokens;
 mod tree;
 

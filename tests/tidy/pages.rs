@@ -72,7 +72,8 @@ fn missing_pages(source: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> 
 
 /// Returns a violation for each link in `page` to a local file that does not exist.
 fn broken_links(page: &Source, exists: impl Fn(&str) -> bool) -> Vec<String> {
-    let directory = page.path.rsplit_once('/').map_or(String::new(), |(directory, _)| format!("{directory}/"));
+    let directory =
+        page.path.rsplit_once('/').map_or(String::new(), |(directory, _)| format!("{directory}/"));
     let inline = page.text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
     let defined = page.text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "));
     let targets = inline.chain(defined.map(|(_, target)| target));

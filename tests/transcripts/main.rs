@@ -58,6 +58,7 @@ fn failed_and_invalid_lines_are_reported() {
     assert_eq!(wrong("> cluster 3\n> expect progress 1 2 0 1"), "2: `expect progress 1 2 0 1`: it is None");
     let made_up = "> cluster 3\n> disk 1 round 1 snapshot 9 log 1\n> expect disk 1 1 1";
     assert!(wrong(made_up).ends_with("this test does not say how to make up a disk"));
-    let played = play::<quorate::Raft>(made_up, quorate::config::RaftConfig::default(), Some(raft_hard_state));
+    let played =
+        play::<quorate::Raft>(made_up, quorate::config::RaftConfig::default(), Some(raft_hard_state));
     assert_eq!(played.expect_err("it is wrong").what, "`expect disk 1 1 1`: it is [1]");
 }

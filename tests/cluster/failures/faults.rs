@@ -15,8 +15,8 @@ use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
 use quorate::{Error, FileLog, Node, NodeConfig};
 use testkit::simulator::Image;
 
-use crate::endings::wait_until_stopped;
-use crate::ledger::{FATAL, Ledger, SLOW, single_node, in_memory, leader, member, number};
+use crate::failures::termination::wait_until_stopped;
+use crate::harness::ledger::{FATAL, Ledger, SLOW, in_memory, leader, member, number, single_node};
 
 pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
@@ -110,7 +110,8 @@ impl SimpleLog for FlakyLog {
 async fn flaky_cluster<E: Engine>() -> (Node<Ledger>, FlakyLog, [Node<Ledger>; 2]) {
     let (network, logs) = (LocalNetwork::new(), [(); 3].map(|()| FlakyLog::default()));
     let log = |id: u64| logs[id as usize - 1].clone();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &NodeConfig::default()));
+    let nodes =
+        [1, 2, 3].map(|id| member::<E, _>(&network, id, Simple::new(log(id)), &NodeConfig::default()));
     let first = leader(&nodes).await;
     let id = first.id().0;
     (first, log(id), [id, id + 1].map(|at| nodes[at as usize % 3].clone()))

@@ -4,15 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
-use quorate::{Error, FileLog, Node, NodeId, NodeConfig, Status};
-use quorate::config::{FileLogConfig};
+use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Status};
 use storage_file::disk::RealFolder;
 use storage_file::faulty::FaultPlan;
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, single_node, member, number};
+use crate::harness::ledger::{Ledger, member, number, single_node};
 use tests::stop;
 
 /// Opens a file log whose free disk space `plan` controls.

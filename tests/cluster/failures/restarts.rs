@@ -6,7 +6,7 @@ use quorate::machine::Index;
 use quorate::storage::LogStorage;
 use quorate::{Error, FileLog, NodeConfig};
 
-use crate::ledger::{OnDisk, node_of, number};
+use crate::harness::ledger::{OnDisk, node_of, number};
 
 pub(crate) async fn node_after_short_downtime_catches_up_from_log<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(NodeConfig::default()).await;

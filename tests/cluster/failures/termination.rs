@@ -14,12 +14,12 @@ use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Index;
 use quorate::storage::LogStorage;
 use quorate::transport::SystemClock;
-use quorate::{Error, FileLog, Node, NodeId, NodeConfig, Status};
+use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Status};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, short_segments, single_node, leader, number};
-use crate::parts::{FaultSwitch, Faulty, FaultPoint};
+use crate::harness::fault_injection::{FaultPoint, FaultSwitch, Faulty};
+use crate::harness::ledger::{Ledger, leader, number, short_segments, single_node};
 
 /// A timeout that suffices even on a loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,8 @@ fn log(dir: &Path) -> FileLog {
 
 /// Starts a node whose log, transport, clock and engine are controlled by `switch`.
 fn faulty_node<E: Engine>(
-    id: u64, members: &[u64],
+    id: u64,
+    members: &[u64],
     log: impl LogStorage,
     network: &LocalNetwork,
     switch: &FaultSwitch,
@@ -47,9 +48,20 @@ fn faulty_node<E: Engine>(
         .unwrap()
 }
 
-fn three_faulty_nodes<E: Engine>(network: &LocalNetwork, switches: &[FaultSwitch; 3], config: &NodeConfig) -> [Node<Ledger>; 3] {
+fn three_faulty_nodes<E: Engine>(
+    network: &LocalNetwork,
+    switches: &[FaultSwitch; 3],
+    config: &NodeConfig,
+) -> [Node<Ledger>; 3] {
     [1, 2, 3].map(|id: u64| {
-        faulty_node::<E>(id, &[1, 2, 3], MemoryLog::new(), network, &switches[id as usize - 1], config.clone())
+        faulty_node::<E>(
+            id,
+            &[1, 2, 3],
+            MemoryLog::new(),
+            network,
+            &switches[id as usize - 1],
+            config.clone(),
+        )
     })
 }
 
@@ -68,7 +80,13 @@ fn assert_stopped_with(status: &Status, words: &str) {
 
 pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
     let of_the_log = [FaultPoint::LogWrite, FaultPoint::LogDurable];
-    let others = [FaultPoint::Send, FaultPoint::TransportEvent, FaultPoint::Clock, FaultPoint::Timer, FaultPoint::Engine];
+    let others = [
+        FaultPoint::Send,
+        FaultPoint::TransportEvent,
+        FaultPoint::Clock,
+        FaultPoint::Timer,
+        FaultPoint::Engine,
+    ];
     join_all(of_the_log.into_iter().chain(others).map(async |part| {
         let (network, switches) = (LocalNetwork::new(), [(); 3].map(|()| FaultSwitch::default()));
         let nodes = three_faulty_nodes::<E>(&network, &switches, &NodeConfig::default());
@@ -93,7 +111,8 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
 pub(crate) async fn supervised_task_panic_stops_node_with_cause<E: Engine>() {
     // Without the other members, the write waits.
     let node = faulty_node::<E>(
-        1, &[1, 2, 3],
+        1,
+        &[1, 2, 3],
         MemoryLog::new(),
         &LocalNetwork::new(),
         &FaultSwitch::default(),
@@ -119,7 +138,14 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
     let id = 7000 + E::NAME.0.len() as u64;
     for part in [FaultPoint::LogWrite, FaultPoint::Timer] {
         let switch = FaultSwitch::default();
-        let node = faulty_node::<E>(id, &[id], log(dir.path()), &LocalNetwork::new(), &switch, NodeConfig::default());
+        let node = faulty_node::<E>(
+            id,
+            &[id],
+            log(dir.path()),
+            &LocalNetwork::new(),
+            &switch,
+            NodeConfig::default(),
+        );
         node.propose(number(1)).await.unwrap();
         switch.arm(part);
         drop(node.propose(number(2)));
@@ -132,7 +158,8 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
 
 pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
     let switch = FaultSwitch::default();
-    let node = faulty_node::<E>(1, &[1], MemoryLog::new(), &LocalNetwork::new(), &switch, NodeConfig::default());
+    let node =
+        faulty_node::<E>(1, &[1], MemoryLog::new(), &LocalNetwork::new(), &switch, NodeConfig::default());
     node.propose(number(1)).await.unwrap();
     switch.arm(FaultPoint::Snapshots);
     let error = timeout(TIMEOUT, node.take_snapshot()).await.expect("the request completes").unwrap_err();
@@ -228,7 +255,13 @@ const MANY: usize = 150_000;
 
 impl LaggingCluster {
     async fn start<E: Engine>(switches: [FaultSwitch; 3], apply_on: ApplyOn) -> Self {
-        let config = NodeConfig::default().apply_on(Some(apply_on)).keep_bytes(0).keep_bytes_max(0).heartbeat(Duration::from_millis(20)).election_timeout_min(Duration::from_millis(100)).election_timeout_max(Duration::from_millis(300));
+        let config = NodeConfig::default()
+            .apply_on(Some(apply_on))
+            .keep_bytes(0)
+            .keep_bytes_max(0)
+            .heartbeat(Duration::from_millis(20))
+            .election_timeout_min(Duration::from_millis(100))
+            .election_timeout_max(Duration::from_millis(300));
         let network = LocalNetwork::new();
         let nodes = three_faulty_nodes::<E>(&network, &switches, &config);
         nodes[0].propose(number(1)).await.unwrap();
@@ -246,7 +279,8 @@ impl LaggingCluster {
 
 pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
     for (part, members) in [(FaultPoint::SnapshotSent, 0..2), (FaultPoint::SnapshotReceived, 2..3)] {
-        let LaggingCluster { network, switches, nodes } = LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
+        let LaggingCluster { network, switches, nodes } =
+            LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
         switches.iter().for_each(|switch| switch.arm(part));
         network.heal();
         // Node 1 or node 2 may be the sender.
@@ -262,7 +296,8 @@ pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engin
     thread::spawn(move || {
         current_thread().block_on(async {
             let switches = [FaultSwitch::default(), FaultSwitch::default(), FaultSwitch::on_runtime()];
-            let LaggingCluster { network, nodes, .. } = LaggingCluster::start::<E>(switches, ApplyOn::Inline).await;
+            let LaggingCluster { network, nodes, .. } =
+                LaggingCluster::start::<E>(switches, ApplyOn::Inline).await;
             network.heal();
             let holds = loop {
                 match nodes[2].read(|ledger| ledger.0.len()).await {

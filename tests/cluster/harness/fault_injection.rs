@@ -228,7 +228,11 @@ impl Timer for Faulty<(Box<dyn Timer>, SystemClock)> {
         let Self((timer, clock), switch) = self;
         switch.panic_if_armed(FaultPoint::Timer);
         let is_far = switch.is_armed(FaultPoint::FarTimers) && deadline > clock.now() + NEAR_FUTURE;
-        if is_far || switch.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
+        if is_far || switch.stopped_at.get().is_some() {
+            Poll::Pending
+        } else {
+            timer.poll_until(cx, deadline)
+        }
     }
 }
 

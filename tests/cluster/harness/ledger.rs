@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
-use quorate::{ApplyContext, Error, FileLog, Node, NodeId, NodeConfig, StateMachine, Tcp, snapshot_with_serde};
-use quorate::config::{FileLogConfig};
+use quorate::{
+    ApplyContext, Error, FileLog, Node, NodeConfig, NodeId, StateMachine, Tcp, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -39,7 +41,9 @@ impl StateMachine for Ledger {
 }
 
 /// Returns a log configuration with 1 MiB segments. Zero-filling a default segment takes long enough for a leader to lose its quorum.
-pub(crate) fn short_segments() -> FileLogConfig { FileLogConfig::default().segment_bytes(1 << 20) }
+pub(crate) fn short_segments() -> FileLogConfig {
+    FileLogConfig::default().segment_bytes(1 << 20)
+}
 
 /// Returns a command that appends `number`.
 pub(crate) fn number(number: u64) -> (u64, Vec<u8>) {
@@ -68,7 +72,8 @@ pub(crate) fn on_network<E: Engine>(network: &LocalNetwork, config: &NodeConfig)
 /// Starts 3 nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have election and request timeouts of 1 hour.
 pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
     let (network, hour) = (LocalNetwork::new(), Duration::from_secs(3600));
-    let slow_elections = NodeConfig::default().election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
+    let slow_elections =
+        NodeConfig::default().election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
     let start = |id, config: &NodeConfig| member::<E, _>(&network, id, MemoryLog::new(), config);
     let nodes = [start(1, &NodeConfig::default()), start(2, &slow_elections), start(3, &slow_elections)];
     assert_eq!(nodes[0].wait_for_leader().await, Ok(NodeId(1)));

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
-use quorate::{ApplyContext, Error, FileLog, Node, NodeId, NodeConfig, Raft, StateMachine, Tcp, snapshot_with_serde};
-use quorate::config::{FileLogConfig};
+use quorate::{
+    ApplyContext, Error, FileLog, Node, NodeConfig, NodeId, Raft, StateMachine, Tcp, snapshot_with_serde,
+};
 use tests::ports::free_ports;
 use tests::stop;
 use tokio::time::{sleep, timeout};

@@ -3,14 +3,15 @@
 use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::local::MemoryLog;
-use quorate::{NodeId, NodeConfig, Tcp};
+use quorate::{NodeConfig, NodeId, Tcp};
 
-use crate::ledger::{node_of, number, refusal};
+use crate::harness::ledger::{node_of, number, refusal};
 
 pub(crate) async fn admin_request_with_invalid_address_is_refused<E: Engine>() {
     let nobody: [(u64, String); 0] = [];
     let listener = Tcp::listen("127.0.0.1:0").await.unwrap();
-    let node = node_of::<E>(&[1], 1, MemoryLog::new(), listener.with_peers(1, nobody), &NodeConfig::default());
+    let node =
+        node_of::<E>(&[1], 1, MemoryLog::new(), listener.with_peers(1, nobody), &NodeConfig::default());
     node.propose(number(1)).await.unwrap();
     let at = |address: &str| {
         let members = Membership::new([NodeId(1)], [], [NodeId(2)]).unwrap();

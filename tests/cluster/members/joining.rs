@@ -6,7 +6,7 @@ use quorate::local::MemoryLog;
 use quorate::transport::{ConnectionState, TcpListener};
 use quorate::{Node, Status, Tcp};
 
-use crate::ledger::{Ledger, number};
+use crate::harness::ledger::{Ledger, number};
 
 /// A node refuses unknown peers, and a new node has no log yet that contains the addresses of the other members.
 pub(crate) async fn new_node_with_one_address_discovers_other_members<E: Engine>() {

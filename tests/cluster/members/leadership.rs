@@ -4,7 +4,7 @@ use quorate::NodeId;
 use quorate::engine::Engine;
 use quorate::runtime::Role;
 
-use crate::ledger::{led_by_node_1, number};
+use crate::harness::ledger::{led_by_node_1, number};
 
 /// Nodes 2 and 3 start an election only after an hour without a leader. So node 1 leads first, and every
 /// later leader got its leadership by a transfer.

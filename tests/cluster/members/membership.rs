@@ -9,11 +9,11 @@ use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::runtime::Role;
-use quorate::{Error, Node, NodeId, NodeConfig, Status};
+use quorate::{Error, Node, NodeConfig, NodeId, Status};
 use testkit::protocol::voters;
 use tokio::task::JoinHandle;
 
-use crate::ledger::{Ledger, single_node, led_by_node_1, number, refusal};
+use crate::harness::ledger::{Ledger, led_by_node_1, number, refusal, single_node};
 use tests::engines::{Needs, can_take};
 use tests::nodes::local_node;
 
@@ -112,15 +112,17 @@ impl Load {
     /// Waits until 10 more writes are acknowledged.
     async fn wait_for_progress(&self) {
         let before = self.written.load(Ordering::Relaxed);
-        tests::wait_while(|| self.written.load(Ordering::Relaxed) < before + 10).await;
+        let progress = tests::wait_while(|| self.written.load(Ordering::Relaxed) < before + 10);
+        tokio::time::timeout(Duration::from_secs(60), progress).await.expect("writes resume");
     }
 
-    async fn end(self) -> (Vec<u64>, Duration) {
+    /// Stops the writes, and returns the acknowledged numbers.
+    async fn end(self) -> Vec<u64> {
         self.stop.store(true, Ordering::Relaxed);
         let (acknowledged, longest) = self.task.await.unwrap();
         let (count, ms) = (acknowledged.len(), longest.as_millis());
         println!("{count} writes, none later than {ms} ms after the one before");
-        (acknowledged, longest)
+        acknowledged
     }
 }
 
@@ -146,10 +148,11 @@ pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>
         assert_eq!(now.voters(), voters(ids.to_vec()).voters());
         load.wait_for_progress().await;
     }
-    let (acknowledged, _) = load.end().await;
+    let acknowledged = load.end().await;
     assert_contains_once(&members.node(1), &acknowledged).await;
 }
 
+/// Writes resume after each replacement. `tests/replica/forwarded.rs` bounds the interruption in virtual time.
 pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>() {
     let mut members = Members::bootstrap::<E>(&[1, 2, 3]);
     let load = Load::on(vec![members.node(1), members.node(2), members.node(3)]);
@@ -165,8 +168,7 @@ pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>()
         members.stop(old).await;
         load.wait_for_progress().await;
     }
-    let (acknowledged, longest) = load.end().await;
-    assert!(longest < Duration::from_secs(4), "never longer than two election timeouts: {longest:?}");
+    let acknowledged = load.end().await;
     let now = members.node(5).members().await.unwrap();
     assert_eq!(now.voters(), voters([4, 5, 6]).voters());
     assert_contains_once(&members.node(6), &acknowledged).await;

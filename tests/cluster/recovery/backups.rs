@@ -12,12 +12,12 @@ use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::{LogStorage, SessionOp, StorageError};
-use quorate::{ApplyContext, Error, FileLog, NodeId, NodeConfig, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Error, FileLog, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, in_memory, member, number, on_network};
+use crate::harness::ledger::{Ledger, in_memory, member, number, on_network};
 use tests::nodes::local_node;
 use tests::{stop, watched::Watched};
 
@@ -255,9 +255,15 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
     let message = refused::<E, Ledger>("ledger", "ledger", &backup).await;
     assert!(message.contains("needs another name"), "{message}");
     let message = refused::<E, StringCommands>("ledger", NEW, &backup).await;
-    assert!(message.contains("Ledger, not of") && message.contains("StringCommands; its commands"), "{message}");
+    assert!(
+        message.contains("Ledger, not of") && message.contains("StringCommands; its commands"),
+        "{message}"
+    );
     let message = refused::<E, Names>("ledger", NEW, &backup).await;
-    assert!(message.contains("Names cannot begin with the state that") && message.contains("Ledger had"), "{message}");
+    assert!(
+        message.contains("Names cannot begin with the state that") && message.contains("Ledger had"),
+        "{message}"
+    );
     let last = backup.len() - 1;
     let message = refused::<E, Ledger>("ledger", NEW, &backup[..last]).await;
     assert!(message.contains(&format!("cut off after {last} bytes")), "{message}");

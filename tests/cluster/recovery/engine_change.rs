@@ -8,7 +8,7 @@ use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::{FileLog, MultiPaxos, Node, NodeConfig, Raft};
 
-use crate::ledger::{Ledger, member, number};
+use crate::harness::ledger::{Ledger, member, number};
 use tests::nodes::local_node;
 use tests::stop;
 

@@ -11,11 +11,11 @@ use quorate::local::{LocalNetwork, MemoryLog, SharedMemoryLog};
 use quorate::machine::{Payload, SessionId};
 use quorate::runtime::{ClusterId, SessionAnswer};
 use quorate::storage::SessionOp;
-use quorate::{Error, FileLog, Host, Node, NodeId, NodeConfig, StateMachine};
+use quorate::{Error, FileLog, Host, Node, NodeConfig, NodeId, StateMachine};
 use tests::nodes::local_node;
 use tests::{stop, wait_while};
 
-use crate::ledger::{Ledger, short_segments, in_memory, number};
+use crate::harness::ledger::{Ledger, in_memory, number, short_segments};
 
 fn log(dir: &Path, name: &str) -> FileLog {
     FileLog::open_with_config(dir.join(name), short_segments()).unwrap()

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};
 use tests::{stop, wait_while};
 
-use crate::identity::warning;
-use crate::ledger::{Ledger, short_segments, number};
+use crate::harness::ledger::{Ledger, number, short_segments};
+use crate::recovery::identity::warning;
 
 const DIFFERS: &str = "was given another state than the initial members";
 

@@ -8,7 +8,7 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::transport::Lane;
-use quorate::{ApplyContext, FileLog, Node, NodeId, NodeConfig, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 use tests::watched::Watched;
 
@@ -66,7 +66,10 @@ impl Cluster {
     }
 
     fn start_node<E: Engine>(&mut self, id: u64) {
-        let config = NodeConfig::default().snapshot_every_entries(30).keep_bytes(self.keep_bytes).snapshot_source(SnapshotSource::Follower);
+        let config = NodeConfig::default()
+            .snapshot_every_entries(30)
+            .keep_bytes(self.keep_bytes)
+            .snapshot_source(SnapshotSource::Follower);
         let at = id as usize - 1;
         let (network, cut) = (self.network.clone(), self.cut.clone());
         let (chunks, chunks_max) = (self.chunks[at].clone(), self.chunks_max[at].clone());

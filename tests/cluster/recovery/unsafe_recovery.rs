@@ -7,9 +7,9 @@ use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::runtime::StoreId;
-use quorate::{FileLog, Node, NodeId, NodeConfig};
+use quorate::{FileLog, Node, NodeConfig, NodeId};
 
-use crate::ledger::{Ledger, number};
+use crate::harness::ledger::{Ledger, number};
 use tests::nodes::local_node;
 use tests::stop;
 
@@ -121,7 +121,11 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
         one.propose(number(count)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(one.members().await.unwrap().voters(), [1, 4, 5].map(NodeId), "the old members do not affect the new cluster");
+    assert_eq!(
+        one.members().await.unwrap().voters(),
+        [1, 4, 5].map(NodeId),
+        "the old members do not affect the new cluster"
+    );
     let refused = |node: &Node<Ledger>| {
         node.status().notes.iter().any(|note| note.contains("of cluster") && note.contains(NEW))
     };

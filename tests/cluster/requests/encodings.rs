@@ -73,7 +73,8 @@ pub(crate) async fn value_with_lossy_encoding_is_refused_on_every_path<E: Engine
     #[cfg(feature = "client")]
     {
         let members = quorate::client::InProcess::members([node.clone()]);
-let client: quorate::Client<Store> = quorate::Client::with_config(members, quorate::config::ClientConfig::default());
+        let client: quorate::Client<Store> =
+            quorate::Client::with_config(members, quorate::config::ClientConfig::default());
         assert_refused(client.execute(&Command::Deposit(5)).await, "`skip`");
         let lost = client.execute(&Command::StoreOmitted).await.unwrap_err();
         assert!(lost.was_applied() && lost.may_have_happened(), "{lost}");

@@ -11,7 +11,7 @@ use quorate::{Error, Node, NodeConfig, ReadLevel};
 use tests::nodes::local_node;
 use tokio::time::timeout;
 
-use crate::ledger::{Ledger, in_memory, leader, number, on_network};
+use crate::harness::ledger::{Ledger, in_memory, leader, number, on_network};
 
 pub(crate) async fn read_does_not_wait_for_later_writes<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());

@@ -9,7 +9,7 @@ use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{Error, Node, NodeConfig};
 
-use crate::ledger::{Ledger, OnDisk, in_memory, number};
+use crate::harness::ledger::{Ledger, OnDisk, in_memory, number};
 
 const HOUR: u64 = 3_600_000;
 

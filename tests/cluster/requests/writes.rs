@@ -5,17 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{join_all, select_all, try_join_all};
+use quorate::config::TcpConfig;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Index;
 use quorate::storage::SessionOp;
 use quorate::transport::{Clock, SystemClock, TcpListener};
 use quorate::{Error, Node, NodeConfig, ReadLevel, Tcp};
-use quorate::config::{TcpConfig};
 use tests::nodes::local_node;
 
-use crate::ledger::{Ledger, in_memory, leader, member, number};
-use crate::parts::{FaultSwitch, Faulty};
+use crate::harness::fault_injection::{FaultSwitch, Faulty};
+use crate::harness::ledger::{Ledger, in_memory, leader, member, number};
 
 /// The frame size limit applies to the frames that a member sends, not to those that it receives.
 pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Engine>() {

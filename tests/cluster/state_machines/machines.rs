@@ -9,11 +9,13 @@ use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::storage::SessionOp;
-use quorate::{ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, Status, snapshot_with_serde};
+use quorate::{
+    ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, Status, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tests::nodes::{local_node, lone_node};
 
-use crate::ledger::short_segments;
+use crate::harness::ledger::short_segments;
 
 /// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]
@@ -22,6 +24,7 @@ struct Durable {
     numbers: Vec<u64>,
 }
 
+/// A state machine that persists its own state and its applied index.
 #[derive(Clone, Default)]
 struct Persistent(Arc<Mutex<Durable>>);
 

@@ -14,7 +14,7 @@ use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
-use super::{FAST_TIMING, Members, short_segments, add, first};
+use super::{FAST_TIMING, Members, add, first, short_segments};
 
 /// A list of jobs whose snapshot write blocks until the test opens `gate`.
 #[derive(Clone, Serialize, Deserialize)]

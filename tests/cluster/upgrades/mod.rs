@@ -22,9 +22,9 @@ macro_rules! jobs_with {
     };
 }
 
-mod given_state;
-mod inner;
-mod unstated;
+mod initial_state;
+mod nested_enums;
+mod unversioned;
 
 use std::time::Duration;
 
@@ -37,19 +37,18 @@ use tests::nodes::local_node;
 use tests::stop;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::ledger::short_segments;
-use self::given_state::{
-    initial_state_after_interrupted_snapshot_reaches_new_node,
-    initial_state_of_single_member_reaches_new_node, initial_state_of_three_members_reaches_new_node,
+use self::initial_state::{
     initial_member_lagging_at_first_entry_gets_responses,
     initial_members_keep_the_state_they_bootstrapped_with,
     initial_members_with_different_states_do_not_bootstrap,
+    initial_state_after_interrupted_snapshot_reaches_new_node,
+    initial_state_of_single_member_reaches_new_node, initial_state_of_three_members_reaches_new_node,
 };
-use self::inner::nested_enum_may_grow_but_not_change;
-use self::unstated::{
-    command_undecodable_by_peers_is_refused,
-    appended_variant_is_refused_until_all_members_know_it,
+use self::nested_enums::nested_enum_may_grow_but_not_change;
+use self::unversioned::{
+    appended_variant_is_refused_until_all_members_know_it, command_undecodable_by_peers_is_refused,
 };
+use crate::harness::ledger::short_segments;
 
 /// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
 macro_rules! on_engine {
@@ -78,8 +77,6 @@ tests::on_every_engine! { on_engine:
     nested_enum_may_grow_but_not_change,
     initial_members_with_different_states_do_not_bootstrap,
 }
-
-
 
 /// Version 0 of the job queue.
 mod first {
@@ -181,7 +178,11 @@ impl Members {
         timing: Timing,
     ) -> Result<Node<S>, StartError> {
         let log = FileLog::open_with_config(self.dir.path().join(id.to_string()), short_segments())?;
-        let config = NodeConfig::default().heartbeat(timing.heartbeat).election_timeout_min(timing.election_timeout_min).election_timeout_max(timing.election_timeout_max).request_deadline(Duration::from_secs(30));
+        let config = NodeConfig::default()
+            .heartbeat(timing.heartbeat)
+            .election_timeout_min(timing.election_timeout_min)
+            .election_timeout_max(timing.election_timeout_max)
+            .request_deadline(Duration::from_secs(30));
         local_node(&self.network, "jobs", id, &[1, 2, 3], machine)
             .storage(log)
             .engine::<E>()

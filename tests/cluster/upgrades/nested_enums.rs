@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tests::stop;
 
 use super::Members;
-use super::unstated::refused;
+use super::unversioned::refused;
 
 #[derive(Clone, Serialize, Deserialize)]
 enum Due {

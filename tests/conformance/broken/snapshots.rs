@@ -128,7 +128,11 @@ impl SnapshotReader for Reading {
     }
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
-        let newest = lock(&self.disk).stored_snapshots.0.clone().filter(|_| self.flaw == SnapshotFlaw::PullsFromReaders);
+        let newest = lock(&self.disk)
+            .stored_snapshots
+            .0
+            .clone()
+            .filter(|_| self.flaw == SnapshotFlaw::PullsFromReaders);
         let bytes = &newest.as_ref().unwrap_or(&self.finished).bytes;
         let from = bytes.len().min(offset as usize);
         let more = usize::from(self.flaw == SnapshotFlaw::ReadsTooMuch);

@@ -56,9 +56,8 @@ impl Transport for Flawed {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let lane = if self.flaw == Flaw::OneLane { Lane::Data } else { lane };
         match (self.inner.send(to, lane, frame), self.flaw) {
-            (Err(SendError::Full), Flaw::Unbounded) | (Err(SendError::UnknownPeer), Flaw::AcceptsUnknownPeers) => {
-                Ok(())
-            }
+            (Err(SendError::Full), Flaw::Unbounded)
+            | (Err(SendError::UnknownPeer), Flaw::AcceptsUnknownPeers) => Ok(()),
             (sent, _) => sent,
         }
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use quorate::config::TcpConfig;
 use quorate::local::MemoryLog;
 use quorate::transport::PeerConnection;
 use quorate::{ApplyContext, Error, Node, NodeId, StateMachine, Tcp, snapshot_with_serde};
-use quorate::config::{TcpConfig};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -28,6 +28,7 @@ impl StateMachine for Occurrences {
     snapshot_with_serde!();
 }
 
+/// A 3-node cluster that tracks its acknowledged writes.
 pub(crate) struct Cluster {
     nodes: Vec<Node<Occurrences>>,
     wires: BTreeMap<(u64, u64), Wire>,

@@ -1,0 +1,7 @@
+//! Panics, disk faults and restarts of single nodes.
+
+pub(crate) mod faults;
+pub(crate) mod full_disk;
+pub(crate) mod restarts;
+pub(crate) mod rollbacks;
+pub(crate) mod termination;

@@ -1,0 +1,8 @@
+//! Membership changes, member addresses and leadership transfer.
+
+#[cfg(all(feature = "long", feature = "raft"))]
+mod address_changes;
+pub(crate) mod addresses;
+pub(crate) mod joining;
+pub(crate) mod leadership;
+pub(crate) mod membership;

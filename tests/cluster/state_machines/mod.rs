@@ -1,0 +1,4 @@
+//! Persistent and faulty state machines, and the thread on which a state machine runs.
+
+pub(crate) mod machines;
+pub(crate) mod placement;
