@@ -53,7 +53,7 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) recorded: Option<Vec<(u64, u64, Frame)>>,
 }
 
-/// The frame kind with which a node introduces its store and asks for the store of a peer.
+/// The frame kind with which a node asks a peer which store ID the peer has on record for it.
 const STORE_QUERY: u8 = 10;
 /// The frame kind of the handshake messages, including a verdict on a store.
 pub(crate) const HANDSHAKE: u8 = 11;
