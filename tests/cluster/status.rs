@@ -16,10 +16,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The status shows the last change even if no heartbeat or other distant timer fires afterwards.
 pub(crate) async fn status_shows_last_change_without_timer<E: Engine>() {
-    let clock = Faulty(SystemClock::new(), FaultSwitch::default());
-    let node = lone_node("ledger", Ledger::default()).clock(clock.clone()).engine::<E>().start().unwrap();
-    node.propose(number(1)).await.unwrap();
-    clock.1.arm(FaultPoint::FarTimers);
+    // No heartbeat is due before the test times out.
+    let config = NodeConfig::default().heartbeat(TIMEOUT * 3).request_timeout(TIMEOUT * 6);
+    let config = config.election_timeout_min(TIMEOUT * 6).election_timeout_max(TIMEOUT * 6);
+    let node = lone_node("ledger", Ledger::default()).config(config).engine::<E>().start().unwrap();
     for _ in 0..50 {
         let (last, _) = node.propose_indexed(number(1)).await.unwrap();
         let mut status = node.watch();

@@ -18,11 +18,6 @@ pub mod sum;
 pub mod virtual_clock;
 pub mod watched;
 
-/// The former path of [`virtual_clock`].
-#[doc(hidden)]
-pub mod imagined {
-    pub use crate::virtual_clock::{NEVER, VirtualClock as Imagined};
-}
 
 use std::path::Path;
 use std::time::Duration;

@@ -72,5 +72,5 @@ pub(crate) fn discovery(project: &Project) -> Result<()> {
     set_default(&sh, "QUORATE_SIMULATED_SECONDS", "36000");
     allow_long_tests(&sh);
     arguments.push("--lib".to_owned());
-    run_tests(&sh, &arguments, Which::Named("no_living_machine_is_suspected"))
+    run_tests(&sh, &arguments, Which::Named("live_machine_is_never_suspected"))
 }

@@ -4,7 +4,8 @@
 //! ```no_run
 //! use std::error::Error;
 //!
-//! use quorate::{FileLog, Node, Raft, Secret, StateMachine, Tcp};
+//! use quorate::client::Secret;
+//! use quorate::{FileLog, Node, Raft, StateMachine, Tcp};
 //! use quorate_discovery::DiscoveryConfig;
 //!
 //! async fn member<S: StateMachine>(state: S) -> Result<(), Box<dyn Error>> {

@@ -6,9 +6,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::{
-    FileLog, FileLogConfig, Membership, Node, NodeConfig, NodeId, Raft, RecoveryMode, Secret, Tcp,
-};
+use quorate::admin::Membership;
+use quorate::client::Secret;
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::{FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tempfile::TempDir;
 use tests::ports::free_ports;

@@ -13,9 +13,8 @@ use std::time::{Duration, Instant};
 use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
 use imbl::OrdMap;
-use quorate::{
-    ApplyContext, Host, Node, Queryable, Raft, SharedFileLog, StateMachine, Tcp, snapshot_with_serde,
-};
+use quorate::host::SharedFileLog;
+use quorate::{ApplyContext, Host, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
 use quorate_partitions::{Partition, Partitions, Span};
 use quorate_transactions::{Table, TableConfig, Tablet};
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,15 @@
 //! * [`Applier`] owns the state machine and the client sessions. It applies committed entries, and takes and restores snapshots.
 //! * [`NodeConfig`] holds the options, and [`Status`] is what a node reports.
 //!
+//! # One round of a driver
+//!
+//! 1. Pass events to the replica: frames, proposals, reads, and writes that have become durable.
+//! 2. Call [`Replica::advance`] with the current time.
+//! 3. Execute the [`Outputs`]: submit the write to the log, send the frames, and give committed entries to the [`Applier`].
+//! 4. Report the results, and set a timer for [`Replica::deadline`].
+//!
+//! Nothing is written or sent before step 2, so the events of one round share a write and a frame.
+//!
 //! `quorate-node` drives both on tokio. Services use that crate through `quorate`.
 //!
 //! # Stability

@@ -8,7 +8,7 @@
 //! QUORATE_BALLOTS=3 cargo test --profile proof -p quorate-paxos --test model -- --ignored --nocapture
 //! ```
 
-#[path = "../common/member.rs"]
+#[path = "../simulated/member.rs"]
 mod member;
 mod state;
 

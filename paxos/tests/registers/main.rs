@@ -3,7 +3,7 @@
 
 mod cluster;
 mod disks;
-#[path = "../common/member.rs"]
+#[path = "../simulated/member.rs"]
 mod member;
 
 use std::time::Duration;

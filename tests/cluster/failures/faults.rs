@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate::config::ApplyOn;
 use quorate::engine::{Batch, Engine, Entry};
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
@@ -19,7 +20,7 @@ use crate::failures::termination::wait_until_stopped;
 use crate::harness::ledger::{FATAL, Ledger, SLOW, in_memory, leader, member, number, single_node};
 
 pub(crate) async fn slow_state_machine_causes_no_election<E: Engine>() {
-    let nodes = in_memory::<E>(&NodeConfig::default());
+    let nodes = in_memory::<E>(&NodeConfig::default().apply_on(Some(ApplyOn::Thread)));
     let leader = leader(&nodes).await;
     let before = leader.status().generation;
     leader.propose(number(SLOW)).await.unwrap();

@@ -41,11 +41,8 @@ pub(crate) enum FaultPoint {
     Engine,
     /// No panic: the transport drops snapshot chunks.
     Bulk,
-    /// No panic: timers fire only for deadlines within [`NEAR_FUTURE`].
-    FarTimers,
 }
 
-const NEAR_FUTURE: Duration = Duration::from_millis(20);
 
 /// The fault state that a test shares with the [`Faulty`] components of 1 node.
 #[derive(Clone, Default, Debug)]
@@ -227,8 +224,7 @@ impl Timer for Faulty<(Box<dyn Timer>, SystemClock)> {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
         let Self((timer, clock), switch) = self;
         switch.panic_if_armed(FaultPoint::Timer);
-        let is_far = switch.is_armed(FaultPoint::FarTimers) && deadline > clock.now() + NEAR_FUTURE;
-        if is_far || switch.stopped_at.get().is_some() {
+        if switch.stopped_at.get().is_some() {
             Poll::Pending
         } else {
             timer.poll_until(cx, deadline)

@@ -1,7 +1,7 @@
 //! Tests of mutual TLS: a node refuses peers without the right certificate, and both sides report the cause.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/authority.rs"]
+#[path = "../../../tests/support/authority.rs"]
 mod authority;
 
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! Tests of the handshake with TLS on both sides, with TLS on one side only, and with wrong certificates.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../../tests/authority.rs"]
+#[path = "../../../../tests/support/authority.rs"]
 mod authority;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -14,8 +14,8 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..3]);
     for (node, _) in &nodes[..3] {
-        (1..=5).for_each(|step| node.note(format!("step {step} of node {}", node.id())));
-        node.note(format!("{SUSPICION}\x1b[2J\nNo problems?"));
+        (1..=5).for_each(|step| node.warn(format!("step {step} of node {}", node.id())));
+        node.warn(format!("{SUSPICION}\x1b[2J\nNo problems?"));
         wait_for("the notes", || node.status().notes.iter().any(|note| note.starts_with(SUSPICION))).await;
     }
     let (code, status) = run_until(&endpoints, "status", "No problems.\n").await;
@@ -32,7 +32,7 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
 #[tokio::test]
 async fn failed_snapshot_of_any_member_is_a_problem() {
     let nodes = cluster().await;
-    nodes[1].0.note(
+    nodes[1].0.warn(
         "a snapshot could not be taken, so the log keeps growing until one succeeds: no room".to_owned(),
     );
     let problem = "cannot take a snapshot, so its log keeps growing: no room.";
@@ -56,7 +56,7 @@ async fn watch_prints_updates_until_broken_pipe() {
         };
         timeout(TIMEOUT, shows(each_time)).await.unwrap();
         let warning = format!("news for {arguments}.");
-        nodes[0].0.note(warning.clone());
+        nodes[0].0.warn(warning.clone());
         timeout(TIMEOUT, shows(&warning)).await.unwrap();
         drop(lines);
         assert!(timeout(TIMEOUT, watch.wait()).await.unwrap().unwrap().success());

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::{Engine, LocalNetwork};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
 use quorate_coordination::{Command, Error, KeyRange, Put, Transaction};
 use tokio::time::{sleep, timeout};
 

@@ -8,7 +8,9 @@ mod members;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::{Engine, LocalNetwork, LogStorage, MemoryLog};
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::storage::LogStorage;
 use quorate_coordination::{Coordination, KeyRange, RangeQuery, Store};
 use tokio::time::{sleep, timeout};
 

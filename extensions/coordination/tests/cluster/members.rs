@@ -1,6 +1,9 @@
 //! Tests of requests on leaders and followers, and across restarts.
 
-use quorate::{Engine, FileLog, FileLogOptions, LocalNetwork, LogStorage, MemoryLog};
+use quorate::engine::Engine;
+use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::storage::LogStorage;
+use quorate::{FileLog, FileLogOptions};
 use quorate_coordination::{
     Command, Condition, Coordination, Done, Error, KeyRange, Put, RangeQuery, Refusal, Revision, Transaction,
 };

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate::{FileLog, FileLogConfig, Node, Raft, Secret, Tcp};
+use quorate::client::Secret;
+use quorate::config::FileLogConfig;
+use quorate::{FileLog, Node, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
 use tests::sum::Sum;
 use tokio::sync::watch;
@@ -57,7 +59,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
         Ok::<_, Failure>(node)
     };
     let answer = async {
-        let mut requests = process::orders();
+        let mut requests = process::requests();
         while let Some(event) = requests.recv().await {
             if event == ALL_ALIVE {
                 timeout(TIMEOUT, until(&discovery, all_alive)).await?;
@@ -65,7 +67,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
             }
             let mut events = events.subscribe();
             let events = timeout(TIMEOUT, events.wait_for(|events| events.contains_key(&*event))).await;
-            process::answer(events.map_err(|_| format!("never {event}"))??[&*event]);
+            process::respond(events.map_err(|_| format!("never {event}"))??[&*event]);
         }
         Err::<(), Failure>("the benchmark has ended".into())
     };

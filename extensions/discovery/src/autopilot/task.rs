@@ -76,7 +76,7 @@ impl<S: StateMachine> Task<S> {
         // Wait for the supervisor, which reports a panic only after the failed task has closed its channels.
         match assigned.wait_for(Result::is_err).await.as_deref() {
             Ok(Err(error)) => node.fail(error.to_string()),
-            _ => node.note(
+            _ => node.warn(
                 "discovery has ended: this node follows and adds no machines until it is restarted"
                     .to_owned(),
             ),
@@ -132,7 +132,7 @@ impl<S: StateMachine> Task<S> {
                 status.connections.iter().find(|it| it.peer == node && it.reach == ConnectionState::Closed);
             let Some(old) = dialled.map(|it| &*it.address).filter(|old| *old != address) else { continue };
             if self.unconfirmed.get(&node).is_none_or(|noted| noted != address) {
-                self.node.note(format!(
+                self.node.warn(format!(
                     "node {node} does not answer at {old}, and a machine at {address} claims to be node {node}; discovery follows no \
                      moves; if that machine has the newest disk of node {node}, run `quorate address {node} {address}`, or without a leader \
                      restart this node once with moves followed; if it runs on an older image, stop it and delete its data"
@@ -167,14 +167,14 @@ impl<S: StateMachine> Task<S> {
             let Some(node) = machine.node.filter(|node| members.contains(*node)) else { continue };
             let Some(silence) = machine.suspected_for else {
                 if machine.is_alive() && self.warnings.remove(&node).is_some() {
-                    self.node.note(format!("node {node} responds to gossip again"));
+                    self.node.warn(format!("node {node} responds to gossip again"));
                 }
                 continue;
             };
             let due = WARN_AFTER.iter().filter(|after| silence >= **after).count();
             if self.warnings.insert(node, due) != Some(due) {
                 let (address, seconds) = (&machine.address, silence.as_secs_f64());
-                self.node.note(format!(
+                self.node.warn(format!(
                     "node {node} at {address} is suspected to be dead: silent for {seconds:.0} s"
                 ));
             }
@@ -220,10 +220,10 @@ impl<S: StateMachine> Task<S> {
     }
 
     async fn execute(&mut self, step: Step, reason: &str) -> Result<(), Error> {
-        self.node.note(format!("the autopilot {step}: {reason}"));
+        self.node.warn(format!("the autopilot {step}: {reason}"));
         let result = self.change(&step).await;
         if let Err(error) = &result {
-            self.node.note(format!("the autopilot failed, and tries again: {error}"));
+            self.node.warn(format!("the autopilot failed, and tries again: {error}"));
             self.autopilot.failed(self.began.elapsed(), step);
         }
         result

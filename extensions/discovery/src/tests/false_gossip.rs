@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::{ApplyContext, FileLog, FileLogConfig, Node, NodeId, Raft, Role, StateMachine, Tcp};
+use quorate::config::FileLogConfig;
+use quorate::runtime::Role;
+use quorate::{ApplyContext, FileLog, Node, NodeId, Raft, StateMachine, Tcp};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
@@ -130,7 +132,7 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     let history = timeout(Duration::from_secs(90), read(&nodes)).await.expect("the cluster did not recover");
     assert!(!acknowledged.is_empty() && acknowledged.iter().all(|(at, command)| history[*at] == *command));
     for node in &nodes {
-        let level = quorate::ReadLevel::AtLeast(quorate::Index::ZERO);
+        let level = quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO);
         let Ok(own) = node.read_at(level, |history| history.0.clone()).await else { continue };
         assert!(
             own.iter().zip(&history).all(|(own, agreed)| own == agreed),

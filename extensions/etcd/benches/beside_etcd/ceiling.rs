@@ -49,8 +49,8 @@ fn majority() -> MutexGuard<'static, Option<Majority>> {
 /// Reports the listening port to the parent process, and serves until the benchmark ends.
 pub async fn serve(storage: Option<Majority>) -> Result<(), Failure> {
     *majority() = storage;
-    let (listener, mut commands) = (TcpListener::bind("127.0.0.1:0").await?, process::orders());
-    process::answer(listener.local_addr()?.port());
+    let (listener, mut commands) = (TcpListener::bind("127.0.0.1:0").await?, process::requests());
+    process::respond(listener.local_addr()?.port());
     loop {
         tokio::select! {
             accepted = listener.accept() => drop(tokio::spawn(connection(accepted?.0))),

@@ -62,7 +62,7 @@ impl Majority {
 pub fn follow(directory: &Path) -> io::Result<()> {
     let (listener, mut ring) =
         (TcpListener::bind("127.0.0.1:0")?, Ring::create(&directory.join("follower"))?);
-    process::answer(listener.local_addr()?.port());
+    process::respond(listener.local_addr()?.port());
     let (mut leader, mut value) = (listener.accept()?.0, [0; VALUE.len()]);
     leader.set_nodelay(true)?;
     while leader.read_exact(&mut value).is_ok() {

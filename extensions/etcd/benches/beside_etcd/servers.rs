@@ -65,7 +65,7 @@ impl Servers {
 
     pub fn ceiling() -> Result<Self, Failure> {
         let mut process = Process::start([])?;
-        let (urls, directory) = (vec![url(process.answer()?.parse()?)], TempDir::new()?);
+        let (urls, directory) = (vec![url(process.read_response()?.parse()?)], TempDir::new()?);
         Ok(Self { name: "ceiling", urls, members: Vec::new(), ceiling: vec![process], directory })
     }
 
@@ -74,8 +74,8 @@ impl Servers {
         let directory = TempDir::new()?;
         let path = directory.path().display().to_string();
         let mut follower = Process::start([path.clone()])?;
-        let mut server = Process::start([path, follower.answer()?])?;
-        let (urls, ceiling) = (vec![url(server.answer()?.parse()?)], vec![server, follower]);
+        let mut server = Process::start([path, follower.read_response()?])?;
+        let (urls, ceiling) = (vec![url(server.read_response()?.parse()?)], vec![server, follower]);
         Ok(Self { name: "ceiling with two syncs", urls, members: Vec::new(), ceiling, directory })
     }
 

@@ -144,7 +144,7 @@ async fn on_sockets(directory: &Path) -> BTreeMap<u64, (TestHost, Partitions<Tab
     }
     let addresses: BTreeMap<u64, String> =
         listeners.iter().map(|(id, it)| (*id, it.local_addr().to_string())).collect();
-    let start = |(id, listener): (u64, quorate::TcpListener)| {
+    let start = |(id, listener): (u64, quorate::transport::TcpListener)| {
         let is_known = |other: u64| other == id || other <= if id == 5 { 3 } else { 4 };
         let peers = addresses.iter().filter(|(other, _)| is_known(**other));
         let peers: Vec<(u64, &str)> = peers.map(|(other, address)| (*other, address.as_str())).collect();
