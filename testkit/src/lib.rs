@@ -37,6 +37,7 @@ pub mod conformance;
 pub mod groups;
 pub mod hosts;
 pub mod incarnations;
+mod kernel;
 pub mod linearizability;
 mod model;
 pub mod protocol;

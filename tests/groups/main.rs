@@ -21,4 +21,6 @@ mod incidents;
 mod load;
 mod options;
 mod seeds;
+#[cfg(feature = "raft")]
+mod shrinking;
 mod simulator;

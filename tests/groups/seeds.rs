@@ -1,87 +1,112 @@
-//! Groups under faults by chance, on every engine. `QUORATE_SEEDS=0..1000` runs those seeds, `QUORATE_TELL=1` prints their journals, and
-//! `QUORATE_LAW=Failover` checks that law alone.
+//! Many groups under random faults, on every engine.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `QUORATE_SEEDS=0..1000` | runs these seeds |
+//! | `QUORATE_TELL=1` | prints the journals |
+//! | `QUORATE_LAW=Failover` | checks only this property |
+//! | `QUORATE_HTML=/tmp/runs` | shrinks each failing seed, and writes the page of the shrunk run into this directory |
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 use quorate::Engine;
-use testkit::groups::{Failed, Law, Plan, Report, run};
+use testkit::groups::{Failed, Law, Plan, Report, absent, run, run_recorded, shrink};
+use testkit::recording::Recording;
 
 use crate::files::Files;
 use crate::options;
 
-/// What a sample must have seen, or it shows nothing of it.
-const EVENTS: [&str; 8] = [
-    "writes answered",
-    "outcomes unknown",
-    "reads answered",
-    "lease reads answered",
-    "snapshots taken",
-    "snapshots restored",
-    "compactions that a storage asked for",
-    "ends amid batches of several groups",
-];
+/// Maximum number of runs for shrinking one seed.
+const SHRINK_RUNS_MAX: u64 = 200;
 
+/// Returns the range in `QUORATE_SEEDS`, if the variable is set.
 pub(crate) fn seeds() -> Option<Range<u64>> {
     let told = std::env::var("QUORATE_SEEDS").ok()?;
     let (first, end) = told.split_once("..").unwrap_or(("0", &told));
     Some(first.parse().unwrap()..end.parse().unwrap())
 }
 
-fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
+fn plan(seed: u64) -> Plan {
     let mut plan = Plan::drawn(seed);
     plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();
-    let alone = std::env::var("QUORATE_LAW").ok();
-    plan.watched_by = alone.map(|name| Law::ALL.into_iter().find(|law| format!("{law:?}") == name).unwrap());
-    run::<E, _>(&plan, Files::new, options::of::<E>(&plan))
+    let only = std::env::var("QUORATE_LAW").ok();
+    plan.watched_by = only.map(|name| Law::ALL.into_iter().find(|law| format!("{law:?}") == name).unwrap());
+    plan
 }
 
-fn every_law_holds<E: Engine>() {
-    sample::<E>(0..3, &[]);
+fn run_plan<E: Engine>(plan: &Plan) -> Result<Report, Failed> {
+    run::<E, _>(plan, Files::new, options::of::<E>(plan))
 }
 
-fn in_a_larger_sample_replicas_are_replaced_too<E: Engine>() {
-    let changes = ["replicas replaced", "logs lost"];
-    sample::<E>(3..20, if E::CAPABILITIES.membership_change { &changes } else { &[] });
+/// Shrinks a failing seed, and writes the page of the shrunk run into `directory`.
+fn write_page<E: Engine>(seed: u64, failed: Failed, directory: &Path) {
+    let shrunk = shrink(plan(seed), failed, SHRINK_RUNS_MAX, |plan| run_plan::<E>(plan).err());
+    let (plan, options) = (&shrunk.plan, options::of::<E>(&shrunk.plan));
+    let (_, mut recording) =
+        run_recorded::<E, _>(plan, Files::new, options, shrunk.failed.group, Recording::default());
+    recording.entitle(format!("{}, seed {seed}, shrunk", E::NAME), "");
+    let file = directory.join(format!("{}-{seed}.html", E::NAME));
+    std::fs::create_dir_all(directory).unwrap();
+    std::fs::write(&file, recording.page()).unwrap();
+    println!("{}: shrunk in {} runs to {plan:?}", file.display(), shrunk.runs);
 }
 
-/// Runs these seeds, unless others are asked for. They must show the usual events, and those `besides`.
-fn sample<E: Engine>(sample: Range<u64>, besides: &[&'static str]) {
-    let (mut counts, mut simulated, mut failed) = (BTreeMap::<_, u64>::new(), Duration::ZERO, Vec::new());
-    for seed in seeds().unwrap_or(sample) {
-        match run_seed::<E>(seed) {
+fn all_properties_hold<E: Engine>() {
+    sample::<E>(0..3, false);
+}
+
+fn large_sample_covers_replica_replacement<E: Engine>() {
+    sample::<E>(3..20, true);
+}
+
+/// Runs `default_seeds`, unless `QUORATE_SEEDS` is set. The default seeds must hit all coverage marks.
+fn sample<E: Engine>(default_seeds: Range<u64>, is_large: bool) {
+    let (mut counts, mut simulated, mut failures) = (BTreeMap::<_, u64>::new(), Duration::ZERO, Vec::new());
+    for seed in seeds().unwrap_or(default_seeds) {
+        match run_plan::<E>(&plan(seed)) {
             Ok(report) => {
                 simulated += report.simulated;
-                report.counts.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+                report.counts.into_iter().for_each(|(mark, count)| *counts.entry(mark).or_default() += count);
             }
-            Err(Failed { law, .. }) => failed.push((seed, law)),
+            Err(failed) => {
+                failures.push((seed, failed.law));
+                if let Some(directory) = std::env::var_os("QUORATE_HTML") {
+                    write_page::<E>(seed, failed, directory.as_ref());
+                }
+            }
         }
     }
     println!("{}: {:.1} h simulated, {counts:?}", E::NAME, simulated.as_secs_f64() / 3600.0);
     assert!(
-        failed.is_empty(),
-        "on {} these seeds fail: {failed:?}; QUORATE_SEEDS=7..8 runs seed 7 again",
+        failures.is_empty(),
+        "on {} these seeds fail: {failures:?}; QUORATE_SEEDS=7..8 QUORATE_HTML=/tmp/runs shrinks and records seed 7",
         E::NAME
     );
-    let rests = ["rests"].into_iter().filter(|_| E::CAPABILITIES.leader);
-    let absent: Vec<_> = EVENTS
-        .into_iter()
-        .chain(rests)
-        .chain(besides.iter().copied())
-        .filter(|it| !counts.contains_key(it))
-        .collect();
-    assert!(absent.is_empty() || seeds().is_some(), "never happened, so nothing was shown of it: {absent:?}");
+    let absent = absent(&counts, E::CAPABILITIES, is_large);
+    assert!(absent.is_empty() || seeds().is_some(), "coverage marks without a hit: {absent:?}");
+}
+
+#[test]
+fn drawn_plans_have_1_to_64_groups_and_mostly_few() {
+    let counts: Vec<usize> = (0..20_000).map(|seed| Plan::drawn(seed).groups.len()).collect();
+    assert!(
+        (1..=64).all(|count| counts.contains(&count)) && counts.iter().all(|count| (1..=64).contains(count))
+    );
+    let total: usize = counts.iter().sum();
+    assert!((70_000..90_000).contains(&total), "the mean must be 3.5 to 4.5 groups; the total is {total}");
 }
 
 fn one_seed_gives_one_run<E: Engine>() {
     for seed in seeds().unwrap_or(1..2) {
-        assert_eq!(run_seed::<E>(seed).unwrap(), run_seed::<E>(seed).unwrap(), "seed {seed}");
+        assert_eq!(run_plan::<E>(&plan(seed)).unwrap(), run_plan::<E>(&plan(seed)).unwrap(), "seed {seed}");
     }
 }
 
 tests::on_every_engine! { tests::each:
-    every_law_holds,
+    all_properties_hold,
     one_seed_gives_one_run,
-    #[ignore = "takes long"] in_a_larger_sample_replicas_are_replaced_too,
+    #[ignore = "takes long"] large_sample_covers_replica_replacement,
 }

@@ -14,17 +14,17 @@ const NOTES_MAX: usize = 64;
 
 pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     let Some(running) = &member.running else { return Ok(()) };
-    let (options, replica) = (&member.options, &running.replica);
+    let (config, replica) = (&member.config, &running.replica);
     let caches = |index| replica.caches(index);
     let catches_up = catches_up(replica.standing(), member.disk.outline(), caches);
-    let on_its_way = if catches_up { options.flow.inflight_bytes_max } else { 0 };
-    let cached_max = 2 * options.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + on_its_way;
+    let on_its_way = if catches_up { config.inflight_bytes_max } else { 0 };
+    let cached_max = 2 * config.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + on_its_way;
     let (id, cached, notes) = (member.id, replica.cached_bytes(), replica.notes().len());
     require(cached <= cached_max, "memory keeps to its budget", || {
         format!("node {id}: {cached} bytes of entries in memory, at most {cached_max}")
     })?;
     let handed_over = running.apply_bytes();
-    require(handed_over < options.apply_bytes_max, "work for the state machine keeps to its budget", || {
+    require(handed_over < config.apply_bytes_max, "work for the state machine keeps to its budget", || {
         format!("node {id}: {handed_over} bytes wait to be applied")
     })?;
     require(notes <= NOTES_MAX, "notes keep to their budget", || format!("node {id}: {notes}"))

@@ -18,7 +18,7 @@ pub(super) fn applied<E: Engine>(
     essence: Essence,
 ) -> Checked {
     let holds = member.holds(index, essence);
-    if !holds && member.options.apply_ahead_bytes_max > 0 {
+    if !holds && member.config.apply_ahead_bytes_max > 0 {
         return acknowledged(memberships, members, index, essence);
     }
     require(holds, "applied only once durable", || {

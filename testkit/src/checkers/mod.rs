@@ -252,7 +252,9 @@ impl<E: Engine> Checkers<E> {
     /// The run is over, and all nodes agree.
     pub(crate) fn ended(
         &self,
-        (history, numbered, admin_requests): (&History, &Numbered, &AdminRequests),
+        history: &History,
+        numbered: &Numbered,
+        admin_requests: &AdminRequests,
         members: &[Member<E>],
         checks: &mut u64,
     ) -> Checked {

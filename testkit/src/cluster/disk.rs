@@ -12,10 +12,10 @@ use consensus_api::{
     Batch, Entry, Identity, Index, LogSummary, Recovered, SnapshotMark, StorageError, StoreId, WriteSeq,
 };
 
-use super::image::Image;
-use super::medium::{Backing, DiskFault, Medium, OnMedium};
-use super::writes::Writes;
+use super::medium::{Backing, Medium, OnMedium};
 use crate::Random;
+use crate::kernel::disk::{DiskFault, Writes, is_valid_recovery};
+use crate::kernel::image::Image;
 
 /// The disk of one simulated node. Unlike an [`EngineDisk`](crate::protocol::EngineDisk) it holds a snapshot, too, may keep some of
 /// the pending writes in a crash, and can be damaged.
@@ -64,14 +64,9 @@ impl Disk {
         };
         let opened = backing.open(identity).map_err(NoStart::Refused)?;
         let found = Image::of(opened.recovered.outline.clone(), opened.entries);
-        let mut expected = self.writes.durable.clone();
-        let mut interrupted = std::mem::take(&mut self.interrupted).into_iter();
-        while !found.agrees_with(&expected) {
-            let Some(batch) = interrupted.next() else {
-                let what = format!("acknowledged: {:?}; found: {:?}", self.outline(), found.outline());
-                return Err(NoStart::Wrong(what));
-            };
-            expected.write(batch);
+        if !is_valid_recovery(&found, self.writes.durable.clone(), std::mem::take(&mut self.interrupted)) {
+            let what = format!("acknowledged: {:?}; found: {:?}", self.outline(), found.outline());
+            return Err(NoStart::Wrong(what));
         }
         let newest = |snapshot: &Option<(SnapshotMark, Bytes)>| snapshot.as_ref().map(|(mark, _)| mark.index);
         if newest(&opened.snapshot) < newest(&self.snapshot) {
@@ -117,9 +112,7 @@ impl Disk {
                 }
             }
         }
-        while self.writes.pending.front().is_some_and(|(seq, _)| *seq <= upto) {
-            self.writes.complete();
-        }
+        self.writes.complete_through(upto);
         Ok(Some(upto))
     }
 

@@ -11,47 +11,7 @@ use consensus_api::{
 };
 
 use crate::Random;
-
-/// What may happen to a disk besides a loss of power.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum DiskFault {
-    /// One of the next writes or syncs fails.
-    Error,
-    /// One of the next writes finds no room.
-    Full,
-    /// One of the next reads fails.
-    FailedRead,
-    /// One of the next writes fails when it is done in part.
-    ShortWrite,
-    /// There is little room left, and for a while none.
-    StaysFull,
-    /// A bit of what was synced flips while the node is down.
-    FlippedBit,
-    /// A sector of what was synced reads as zeros while the node is down.
-    ZeroedSector,
-    /// The files are replaced by an older copy while the node is down. (The restoration of an image of the whole disk cannot be detected,
-    /// and no consensus protocol survives that on a quorum.)
-    RolledBack,
-    /// The disk is replaced by an empty one.
-    Wiped,
-}
-
-impl DiskFault {
-    /// Its name, for counts.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Error => "disk errors",
-            Self::Full => "full disks",
-            Self::FailedRead => "reads failed",
-            Self::ShortWrite => "writes cut short",
-            Self::StaysFull => "disks full for a while",
-            Self::FlippedBit => "flipped bits",
-            Self::ZeroedSector => "zeroed sectors",
-            Self::RolledBack => "disks rolled back",
-            Self::Wiped => "disks wiped",
-        }
-    }
-}
+use crate::kernel::disk::{DiskFault, expect_ready};
 
 /// A disk with a log on it. The simulator opens the log, lets the power fail, and opens it again.
 ///
@@ -116,17 +76,6 @@ impl<M: Medium> fmt::Debug for OnMedium<M> {
     }
 }
 
-/// The result of something that does all its work at once.
-fn at_once<T>(work: impl Future<Output = T>) -> T {
-    let mut work = Box::pin(work);
-    match work.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(done) => done,
-        Poll::Pending => {
-            panic!("a log on a simulated disk works in the caller's thread, and waits for nothing")
-        }
-    }
-}
-
 async fn read_snapshot(from: &dyn SnapshotStorage) -> Result<Option<(SnapshotMark, Bytes)>, StorageError> {
     let Some(reader) = from.latest().await? else { return Ok(None) };
     let mut bytes = Vec::new();
@@ -140,8 +89,8 @@ impl<M: Medium> Backing for OnMedium<M> {
     fn open(&mut self, identity: &Identity) -> Result<Opened, StorageError> {
         let mut log = self.medium.open()?;
         let recovered = log.attach(identity)?;
-        let entries = at_once(log.reader().read(Index(1)..Index(u64::MAX), usize::MAX))?;
-        let snapshot = at_once(read_snapshot(&*log.snapshots()))?;
+        let entries = expect_ready(log.reader().read(Index(1)..Index(u64::MAX), usize::MAX))?;
+        let snapshot = expect_ready(read_snapshot(&*log.snapshots()))?;
         self.log = Some(log);
         Ok(Opened { recovered, entries, snapshot })
     }
@@ -159,13 +108,13 @@ impl<M: Medium> Backing for OnMedium<M> {
     }
 
     fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        self.log.as_ref().map_or(Ok(Vec::new()), |log| at_once(log.reader().read(range, bytes_max)))
+        self.log.as_ref().map_or(Ok(Vec::new()), |log| expect_ready(log.reader().read(range, bytes_max)))
     }
 
     fn keep(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError> {
         let Some(log) = &self.log else { return Ok(()) };
         let snapshots = log.snapshots();
-        at_once(async {
+        expect_ready(async {
             let mut writer = snapshots.begin(mark).await?;
             writer.append(bytes.clone()).await?;
             writer.finish().await

@@ -7,7 +7,7 @@ use consensus_api::{
     ClusterName, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary, LogTime, Membership, NodeId,
     SnapshotMark, StateMachine, StoreId, Time,
 };
-use node::{Applier, ApplyWork, Options, Replica, Start};
+use node::{Applier, ApplyWork, NodeConfig, Replica, ReplicaSetup};
 
 use super::disk::{Disk, NoStart};
 use super::machine::Ledger;
@@ -43,12 +43,19 @@ pub struct Member<E: Engine> {
     /// May be negative.
     pub(crate) wall_offset_ms: i64,
     drift_permille: u64,
-    pub(crate) options: Options,
+    pub(crate) config: NodeConfig,
     engine: E::Options,
     initial_members: Membership,
     /// The state that its state machine has at each start.
     pub(crate) given: Ledger,
     random: Random,
+}
+
+/// The initial errors of a node's clocks.
+#[derive(Clone, Copy)]
+pub(crate) struct ClockError {
+    pub(crate) wall_offset_ms: i64,
+    pub(crate) drift_permille: u64,
 }
 
 /// A node's volatile part.
@@ -70,12 +77,13 @@ impl<E: Engine> Member<E> {
     pub(crate) fn new(
         id: NodeId,
         initial_members: Membership,
-        options: (Options, E::Options),
-        clocks: (i64, u64),
+        config: NodeConfig,
+        engine: E::Options,
+        clock_error: ClockError,
         disk: Disk,
         random: Random,
     ) -> Self {
-        let ((options, engine), (wall_offset_ms, drift_permille)) = (options, clocks);
+        let ClockError { wall_offset_ms, drift_permille } = clock_error;
         Self {
             id,
             incarnation: 0,
@@ -87,7 +95,7 @@ impl<E: Engine> Member<E> {
             refused: false,
             wall_offset_ms,
             drift_permille,
-            options,
+            config,
             engine,
             initial_members,
             given: Ledger::default(),
@@ -158,16 +166,17 @@ impl<E: Engine> Member<E> {
             let (mut own, _) = parts(bytes, has_workload);
             applier.restore(mark.clone(), &mut own).map_err(|failure| wrong(failure.0))?;
         }
-        let start = Start {
+        let setup = ReplicaSetup {
             identity,
-            founders: self.initial_members.clone(),
+            initial_members: self.initial_members.clone(),
             snapshot: snapshot.map(|(mark, _)| mark),
             now: self.local(now),
             seed: self.random.next(),
-            options: self.options.clone(),
+            config: self.config.clone(),
             engine: self.engine.clone(),
+            is_hosted: false,
         };
-        let mut replica = Replica::recover(start, recovered).map_err(|error| wrong(error.to_string()))?;
+        let mut replica = Replica::new(setup, recovered).map_err(|error| wrong(error.to_string()))?;
         replica.attach(&mut applier, true).map_err(|error| wrong(error.to_string()))?;
         replica.log_time_passes(self.local(now), applier.log_time());
         self.running = Some(Running {
@@ -207,8 +216,8 @@ impl<E: Engine> Member<E> {
             founders: self.initial_members.clone(),
             now: Time::ZERO,
             seed: 0,
-            timing: self.options.timing,
-            flow: self.options.flow,
+            timing: self.config.timing(),
+            flow: self.config.flow(),
             options: self.engine.clone(),
         };
         E::recover(setup, &node::outline_of_engine(outline)?).ok()

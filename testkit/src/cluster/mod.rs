@@ -5,27 +5,25 @@
 mod admin_requests;
 mod disk;
 mod history;
-mod image;
 mod machine;
 mod medium;
 mod member;
 mod sessions;
-mod writes;
-
-use consensus_api::Entry;
 
 pub use admin_requests::{AdminRequests, Asked};
 pub use disk::Disk;
 pub(crate) use disk::NoStart;
 pub use history::{History, Kind as OperationKind, Operation, Result as OperationResult};
-pub use image::Image;
 pub use machine::{KEYS, Ledger};
-pub use medium::{DiskFault, Medium};
+pub use medium::Medium;
 pub use member::Member;
-pub(crate) use member::{OpId, Running};
+pub(crate) use member::{ClockError, OpId, Running};
 pub(crate) use sessions::IN_SESSION;
 pub use sessions::{Numbered, Request as NumberedRequest};
-pub(crate) use writes::Writes;
+
+pub use crate::kernel::disk::DiskFault;
+pub use crate::kernel::image::Image;
+pub(crate) use crate::kernel::image::essence;
 
 /// A property that did not hold.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,11 +32,6 @@ pub struct Violation {
     pub property: &'static str,
     /// What was seen.
     pub what: String,
-}
-
-/// What of an entry must be the same on every node once it is committed.
-pub(crate) fn essence(entry: &Entry) -> (u32, u64) {
-    (entry.checksum, entry.proposal.sequence)
 }
 
 /// The node's part of a snapshot, and the workload's.

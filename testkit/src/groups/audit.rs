@@ -1,9 +1,8 @@
 //! [`Audited`]: a storage of groups beside a model of each of its logs. Whenever a log is opened, the two are compared.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
-use std::pin::pin;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
 use consensus_api::{
     Batch, Clock, DiskSpace, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval, LogStorage,
@@ -12,8 +11,9 @@ use consensus_api::{
 
 use super::law::Law;
 use super::record::Record;
-use crate::cluster::Image;
 use crate::hosts::Process;
+use crate::kernel::disk::{Writes, expect_ready, is_valid_recovery};
+use crate::kernel::image::Image;
 use crate::shared::Shared;
 
 /// What the logs on one disk must hold.
@@ -27,8 +27,7 @@ pub(super) struct Accounts {
 #[derive(Default)]
 struct Account {
     store: StoreId,
-    durable: Image,
-    pending: VecDeque<(WriteSeq, Batch)>,
+    writes: Writes,
     /// Its removal has begun, so it may be gone.
     is_doomed: bool,
 }
@@ -36,7 +35,7 @@ struct Account {
 impl Accounts {
     /// Whether a group's log has reported this entry durable, or a snapshot that covers it.
     pub(super) fn holds(&self, group: GroupId, index: Index) -> bool {
-        self.logs.get(&group).is_some_and(|Account { durable, .. }| {
+        self.logs.get(&group).is_some_and(|Account { writes: Writes { durable, .. }, .. }| {
             let mark = durable.outline().snapshot.as_ref();
             durable.entries().contains_key(&index) || mark.is_some_and(|mark| mark.index >= index)
         })
@@ -44,13 +43,15 @@ impl Accounts {
 
     /// The groups with a batch under way.
     fn writing(&self) -> usize {
-        self.logs.values().filter(|log| log.pending.iter().any(|(_, batch)| !batch.is_lazy())).count()
+        self.logs.values().filter(|log| log.writes.pending.iter().any(|(_, batch)| !batch.is_lazy())).count()
     }
 
     /// A log was opened, and becomes the new account. Returns what is wrong with it.
     fn compare(&mut self, group: GroupId, store: StoreId, found: Image) -> Option<String> {
-        let known = self.logs.insert(group, Account { store, durable: found.clone(), ..Account::default() });
-        let Account { store: before, durable: mut expected, pending, is_doomed } = known.unwrap_or_default();
+        let writes = Writes { durable: found.clone(), ..Writes::default() };
+        let known = self.logs.insert(group, Account { store, writes, is_doomed: false });
+        let Account { store: before, writes: Writes { durable: expected, pending }, is_doomed } =
+            known.unwrap_or_default();
         let empty = Image::default();
         if self.removed.contains(&store) {
             return Some(format!("has the id {store} of a log that was removed"));
@@ -61,14 +62,9 @@ impl Accounts {
         if store != before {
             return Some(format!("had the id {before}, and has {store}"));
         }
-        let (acknowledged, mut pending) = (expected.outline().clone(), pending.into_iter());
-        while !found.agrees_with(&expected) {
-            let Some((_, batch)) = pending.next() else {
-                return Some(format!("acknowledged {acknowledged:?}, and holds {:?}", found.outline()));
-            };
-            expected.write(batch);
-        }
-        None
+        let acknowledged = expected.outline().clone();
+        let is_valid = is_valid_recovery(&found, expected, pending.into_iter().map(|(_, batch)| batch));
+        (!is_valid).then(|| format!("acknowledged {acknowledged:?}, and holds {:?}", found.outline()))
     }
 }
 
@@ -181,10 +177,7 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let (recovered, reader) = (self.log.attach(identity)?, self.log.reader());
-        let read = pin!(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
-        let Poll::Ready(entries) = read.poll(&mut Context::from_waker(Waker::noop())) else {
-            panic!("a log on a simulated disk works in the caller's thread, and waits for nothing")
-        };
+        let entries = expect_ready(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
         let found = Image::of(recovered.outline.clone(), entries?);
         let wrong = self.auditor.accounts.lock().compare(self.group, recovered.store, found);
         wrong.into_iter().for_each(|what| self.auditor.complain(self.group, &what));
@@ -192,17 +185,14 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.with_account(|account| account.pending.push_back((seq, batch.clone())));
+        self.with_account(|account| account.writes.pending.push_back((seq, batch.clone())));
         self.log.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         std::task::ready!(self.poll_stall(cx));
         self.log.poll_durable(cx).map_ok(|durable| {
-            self.with_account(|account| {
-                let count = account.pending.partition_point(|(seq, _)| *seq <= durable);
-                account.pending.drain(..count).for_each(|(_, batch)| account.durable.write(batch));
-            });
+            self.with_account(|account| account.writes.complete_through(durable));
             durable
         })
     }

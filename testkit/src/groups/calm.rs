@@ -52,9 +52,9 @@ impl<E: Engine> Cluster<E> {
         for group in self.groups() {
             places.extend(self.members(group).into_iter().map(|node| (group, node)));
         }
-        let writes: Vec<_> = places.iter().map(|place| self.insist(*place, true)).collect();
+        let writes: Vec<_> = places.iter().map(|(group, node)| self.insist(*group, *node, true)).collect();
         self.run_until(CONVERGENCE_MAX, |_| writes.iter().all(Task::is_over));
-        let reads: Vec<_> = places.iter().map(|place| self.insist(*place, false)).collect();
+        let reads: Vec<_> = places.iter().map(|(group, node)| self.insist(*group, *node, false)).collect();
         self.run_until(CONVERGENCE_MAX, |_| reads.iter().all(Task::is_over));
         for (((group, node), write), read) in places.into_iter().zip(writes).zip(reads) {
             let (status, mut record) = (self.status(node, group), self.record.lock());
@@ -68,7 +68,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Tries until a replica has taken a write, if `writes`, and has shown its state.
-    fn insist(&mut self, (group, node): (GroupId, NodeId), writes: bool) -> Task<Ledger> {
+    fn insist(&mut self, group: GroupId, node: NodeId, writes: bool) -> Task<Ledger> {
         self.simulation.spawn(node, move |service, process| async move {
             while writes && service.write(group, 0).await.is_err() {
                 process.sleep(RETRY).await;

@@ -11,6 +11,7 @@ use super::law::Law;
 use super::service::Service;
 use crate::cluster::Ledger;
 use crate::linearizability::Call;
+use crate::recording::Kind;
 
 /// How long after its deadline a request may be answered.
 const GRACE: Duration = Duration::from_millis(500);
@@ -21,7 +22,11 @@ impl<E: Engine> Service<E> {
         let (replica, process, record) =
             (self.replica(group).ok_or_else(absent)?, self.process(), &self.auditor.record);
         let command = record.lock().group(group).history.begin_write(group, process.stamp());
+        process.record(Kind::Request, |event| {
+            event.numbered(command).saying(format!("write {command} to group {group}"))
+        });
         let answer = self.answer(group, replica.propose((command, vec![0xa5; bytes]))).await;
+        process.record(Kind::Answer, |event| event.numbered(command).saying(format!("{answer:?}")));
         let (outcome, what) = match &answer {
             Ok((index, offset, _)) => {
                 (Outcome::Applied { at: (*index, *offset), answered: process.stamp() }, "writes answered")

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use consensus_api::{Engine, Error, GroupId, Index, NodeId, Role};
-use node::{Options, ReadLevel, Status};
+use node::{ReadLevel, Status};
 
 use super::audit::{Accounts, Auditor};
 use super::leadership::Leadership;
@@ -14,7 +14,8 @@ use super::record::{Group, Record};
 use super::replacement::Replacement;
 use super::service::Service;
 use super::view::{Fitness, ReplicaView, Situation, View};
-use crate::hosts::{Boot, Disk, Health, Simulation, Task};
+use crate::hosts::{Boot, Disk, Health, Simulation, Task, bundle};
+use crate::recording::{Event, Kind, Recording};
 use crate::shared::Shared;
 
 /// Hosts with groups on engine `E`. Time passes in its methods, which fail the run as soon as a [`Law`](super::Law) is broken.
@@ -29,6 +30,8 @@ pub struct Cluster<E: Engine> {
     views: BTreeMap<GroupId, View>,
     /// The last one of each group.
     pub(super) replacements: BTreeMap<GroupId, Replacement>,
+    /// The group whose roles and commits a recording shows in the lanes of the nodes.
+    recorded_group: Option<GroupId>,
 }
 
 impl<E: Engine> Cluster<E> {
@@ -36,20 +39,27 @@ impl<E: Engine> Cluster<E> {
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
         let record = Shared::new(Record::new(&plan));
         let accounts: Vec<Shared<Accounts>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
-        let (seen, config) = (record.clone(), (plan.host_config, plan.config.clone()));
+        let (seen, host_config, config) = (record.clone(), plan.host_config, plan.config.clone());
         let program = move |boot: Boot<D::Storage>| {
             let (process, accounts) = (boot.process.clone(), accounts[boot.process.id().0 as usize].clone());
             let auditor = Auditor { process, record: seen.clone(), accounts };
             let (config, options) = (config.clone(), options.clone());
             async move {
-                let booted = Service::boot(boot, auditor.clone(), config, options);
+                let booted = Service::boot(boot, auditor.clone(), host_config, config, options);
                 Ok(booted.inspect_err(|error| auditor.excuse(format_args!("cannot start: {error}")))?)
             }
         };
         let simulation = Simulation::new(plan.setup.clone(), disk, program);
-        let timeout = Options::from(plan.config.clone()).timing.election_timeout_max;
+        let timeout = plan.config.election_timeout_max;
         let (leaderships, views, replacements) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { simulation, plan, record, timeout, leaderships, views, replacements }
+        Self { simulation, plan, record, timeout, leaderships, views, replacements, recorded_group: None }
+    }
+
+    /// Records the run into `recording` from now on; [`Simulation::take_recording`] returns the result. The lanes of the nodes show the
+    /// roles and commits of `group`. Role changes in other groups appear as notes. Recording does not change the run.
+    pub fn start_recording(&mut self, group: impl Into<GroupId>, recording: Recording) {
+        self.recorded_group = Some(group.into());
+        self.simulation.start_recording_with(recording, bundle::describe::<E::Message>);
     }
 
     /// All groups.
@@ -249,14 +259,32 @@ impl<E: Engine> Cluster<E> {
         for (node, replica) in &view.replicas {
             let outline = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
             let before = before.and_then(|view| view.replicas.get(node));
+            let ReplicaView { role, generation, leader, commit, resting } = replica;
+            let lane =
+                self.recorded_group.filter(|it| *it == group).and_then(|_| self.simulation.process(*node));
+            let first_new = before.map_or(*commit, |before| before.commit.next());
+            if let Some(process) = lane.as_ref().filter(|_| Index::ZERO < first_new && first_new <= *commit) {
+                process.record(Kind::Commit, |event| event.about(first_new.0, commit.0));
+            }
             if before.map(outline) == Some(outline(replica)) {
                 continue;
             }
-            let ReplicaView { role, generation, leader, commit, resting } = replica;
-            let (role, rests) = (role.as_str(), if resting.is_some() { ", and rests" } else { "" });
-            let leader = leader.map_or("nobody".to_owned(), |leader| leader.to_string());
-            let what = format!("is {role} at {generation} under {leader}, commit {commit}{rests}");
-            self.simulation.tell(format_args!("group {group}: node {node} {what}"));
+            let (role, quiescence) = (role.as_str(), if resting.is_some() { ", quiescent" } else { "" });
+            let leader = leader.map_or("none".to_owned(), |leader| leader.to_string());
+            let text = format!(
+                "group {group}: node {node} is {role} at {generation}, leader {leader}, commit {commit}{quiescence}"
+            );
+            if let Some(process) = lane {
+                self.simulation.log_line(|| text.clone());
+                process.record(Kind::Role, |event| Event {
+                    role: Some(role),
+                    term: Some(generation.to_string()),
+                    text,
+                    ..event
+                });
+            } else {
+                self.simulation.log_event(Kind::Note, *node, text);
+            }
             if resting.is_some() {
                 self.record.lock().count("rests");
             }

@@ -54,7 +54,8 @@ impl History {
     /// A replica has applied a command.
     pub(super) fn check_apply(
         &mut self,
-        (group, node): (GroupId, NodeId),
+        group: GroupId,
+        node: NodeId,
         command: u64,
         ledger: &Ledger,
     ) -> Breaches {
@@ -75,7 +76,7 @@ impl History {
     }
 
     /// A replica has restored a snapshot.
-    pub(super) fn check_restore(&self, (group, node): (GroupId, NodeId), ledger: &Ledger) -> Breaches {
+    pub(super) fn check_restore(&self, group: GroupId, node: NodeId, ledger: &Ledger) -> Breaches {
         let other = ledger.applied.keys().map(|command| group_of(*command)).find(|of| *of != group);
         let foreign =
             other.map(|of| (Law::Isolation, format!("node {node} restores a snapshot of group {of}")));

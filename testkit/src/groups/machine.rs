@@ -29,7 +29,7 @@ impl StateMachine for Machine {
         let is_durable = self.accounts.lock().holds(group, at.index);
         let mut record = self.record.lock();
         record.group(group).applied.insert(node, self.ledger.applied.len());
-        let breaches = record.group(group).history.check_apply((group, node), number, &self.ledger);
+        let breaches = record.group(group).history.check_apply(group, node, number, &self.ledger);
         let early =
             || (Law::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));
         record.violate_all(group, breaches.into_iter().chain((!is_durable).then(early)));
@@ -45,7 +45,7 @@ impl StateMachine for Machine {
         self.ledger.restore(from)?;
         let mut record = self.record.lock();
         record.count("snapshots restored");
-        let breaches = record.group(self.group).history.check_restore((self.group, self.node), &self.ledger);
+        let breaches = record.group(self.group).history.check_restore(self.group, self.node, &self.ledger);
         record.violate_all(self.group, breaches);
         Ok(())
     }

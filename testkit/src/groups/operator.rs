@@ -107,7 +107,7 @@ impl<E: Engine> Cluster<E> {
         old: impl Into<NodeId>,
         new: impl Into<NodeId>,
     ) -> bool {
-        self.begin_replacement(group.into(), (old.into(), new.into()), Step::Leave)
+        self.begin_replacement(group.into(), old.into(), new.into(), Step::Leave)
     }
 
     /// Whether a replacement is under way.
@@ -115,7 +115,7 @@ impl<E: Engine> Cluster<E> {
         self.replacements.get(&group.into()).is_some_and(|replacement| replacement.step != Step::Done)
     }
 
-    fn begin_replacement(&mut self, group: GroupId, (old, new): (NodeId, NodeId), first: Step) -> bool {
+    fn begin_replacement(&mut self, group: GroupId, old: NodeId, new: NodeId, first: Step) -> bool {
         let members = self.members(group);
         let statuses = members.iter().filter_map(|node| self.status(*node, group));
         let store =
@@ -166,9 +166,9 @@ impl<E: Engine> Cluster<E> {
                 let other = NodeId(chance.between(1, self.plan.setup.nodes));
                 let new = if members.contains(&other) { node } else { other };
                 let first = if fault == GroupFault::Lose { Step::Lose } else { Step::Leave };
-                self.begin_replacement(group, (node, new), first);
+                self.begin_replacement(group, node, new, first);
             }
-            GroupFault::Found if groups.len() < GROUPS_MAX => {
+            GroupFault::Found if groups.len() < self.plan.groups.len() + ADDED_GROUPS_MAX => {
                 let next = groups.last().map_or(1, |last| last.0 + 1);
                 self.found(next, draw_members(chance, self.plan.setup.nodes));
             }
@@ -186,5 +186,5 @@ impl<E: Engine> Cluster<E> {
     }
 }
 
-/// No more are founded by chance.
-const GROUPS_MAX: usize = 10;
+/// Maximum number of groups that [`GroupFault::Found`] adds to those of the plan.
+const ADDED_GROUPS_MAX: usize = 8;

@@ -101,7 +101,7 @@ impl Plan {
         let nodes = one_of(chance, [3, 3, 4, 5]);
         let mut plan = Self::quiet(seed, nodes, 0);
         let first = u32::from(!chance.one_in(3));
-        for group in first..first + chance.between(2, 5) as u32 {
+        for group in first..first + draw_group_count(chance) {
             plan.groups.insert(GroupId(group), draw_members(chance, nodes));
         }
         let odds = chance.between(2, 3);
@@ -121,6 +121,18 @@ impl Plan {
             .cache_bytes_max(one_of(chance, [0, 4 << 10, 1 << 20]));
         plan
     }
+}
+
+/// Draws 1 to 64 groups, 4 on average. A run costs about the same for each group, so only 1 plan in 12 has more than 5 groups.
+fn draw_group_count(chance: &mut Random) -> u32 {
+    let (low, high) = match chance.below(48) {
+        0 => (17, 64),
+        1..=3 => (6, 16),
+        4..=7 => (1, 1),
+        8..=23 => (2, 3),
+        _ => (2, 5),
+    };
+    chance.between(low, high) as u32
 }
 
 pub(super) fn one_of<T: Copy, const N: usize>(chance: &mut Random, values: [T; N]) -> T {

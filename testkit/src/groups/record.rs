@@ -9,6 +9,7 @@ use consensus_api::{GroupId, NodeId, StoreId};
 use super::history::History;
 use super::law::Law;
 use super::plan::Plan;
+use crate::kernel::coverage::{Counts, hit};
 
 /// A law that did not hold, and what was seen.
 pub(super) type Breach = (Law, String);
@@ -17,8 +18,10 @@ pub(super) type Breach = (Law, String);
 pub(super) struct Record {
     watched_by: Option<Law>,
     pub(super) breach: Option<Breach>,
+    /// The group in which `breach` occurred, if it concerns a single group.
+    pub(super) breach_group: Option<GroupId>,
     /// How often each kind of event has occurred.
-    pub(super) counts: BTreeMap<&'static str, u64>,
+    pub(super) counts: Counts,
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// The logs of the members that an operator has begun to replace.
     pub(super) former_stores: BTreeSet<StoreId>,
@@ -75,7 +78,7 @@ impl Record {
     }
 
     pub(super) fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+        hit(&mut self.counts, what);
     }
 
     /// Keeps the first breach of a law that is watched.
@@ -86,8 +89,12 @@ impl Record {
     }
 
     pub(super) fn violate_all(&mut self, group: GroupId, breaches: impl IntoIterator<Item = Breach>) {
+        let is_first = self.breach.is_none();
         for (law, what) in breaches {
             self.violate(law, format_args!("in group {group}, {what}"));
+        }
+        if is_first && self.breach.is_some() {
+            self.breach_group = Some(group);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, GroupStorage, StartError};
-use node::{Host, HostConfig, Node, NodeConfig, Options, Status};
+use node::{Host, HostConfig, Node, NodeConfig, Status};
 use tokio::sync::watch;
 
 use super::audit::{Audited, Auditor};
@@ -37,11 +37,12 @@ impl<E: Engine> Service<E> {
     pub(super) fn boot<S: GroupStorage>(
         Boot { process, storage, transport }: Boot<S>,
         auditor: Auditor,
-        (host_config, config): (HostConfig, NodeConfig),
+        host_config: HostConfig,
+        config: NodeConfig,
         options: E::Options,
     ) -> Result<Self, StartError> {
         let rests = !auditor.record.lock().restless.contains(&process.id());
-        let request_deadline = Options::from(config.clone()).request_deadline;
+        let request_deadline = config.request_deadline;
         let host = Host::<()>::builder("groups", process.id())
             .storage(Audited { storage, auditor: auditor.clone() })
             .transport(transport)

@@ -11,6 +11,7 @@ use super::law::Law;
 use super::plan::{Plan, one_of};
 use crate::Random;
 use crate::hosts::{Disk, Fault};
+use crate::recording::Recording;
 
 /// What a run did in which all laws held.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,6 +31,8 @@ pub struct Report {
 pub struct Failed {
     /// The law; `None` after a panic.
     pub law: Option<Law>,
+    /// The group in which the property was violated, if the violation concerns a single group.
+    pub group: Option<GroupId>,
     /// The seed, what was seen, and the end of the journal.
     pub what: String,
 }
@@ -43,16 +46,23 @@ pub fn run<E: Engine, D: Disk>(
     disk: impl FnMut(u64) -> D,
     options: E::Options,
 ) -> Result<Report, Failed> {
+    Cluster::<E>::start(plan.clone(), disk, options).run_plan()
+}
+
+/// Runs a plan as [`run`] does, and records it into `recording`. Returns the result of the run, and the recording.
+///
+/// The lanes of the nodes show the roles and commits of `group`. For a failed run, pass [`Failed::group`]. `None` selects the plan's first group.
+pub fn run_recorded<E: Engine, D: Disk>(
+    plan: &Plan,
+    disk: impl FnMut(u64) -> D,
+    options: E::Options,
+    group: Option<GroupId>,
+    recording: Recording,
+) -> (Result<Report, Failed>, Recording) {
     let mut cluster = Cluster::<E>::start(plan.clone(), disk, options);
-    let ran = node::caught(|| {
-        cluster.storm();
-        cluster.finish();
-    });
-    let (digest, simulated) = (cluster.simulation.digest(), cluster.simulation.now());
-    let record = cluster.record.lock();
-    let law = record.breach.as_ref().map(|(law, _)| *law);
-    ran.map(|()| Report { digest, simulated, counts: record.counts.clone() })
-        .map_err(|what| Failed { law, what })
+    cluster.start_recording(group.or(plan.groups.keys().next().copied()).unwrap_or(GroupId::ZERO), recording);
+    let result = cluster.run_plan();
+    (result, cluster.simulation.take_recording().unwrap_or_default())
 }
 
 /// One fault in so many lasts for so many timeouts, and no other comes meanwhile. Only then do the laws of time have time to object.
@@ -77,15 +87,35 @@ impl Stretch {
 }
 
 impl<E: Engine> Cluster<E> {
+    fn run_plan(&mut self) -> Result<Report, Failed> {
+        let ran = node::caught(|| {
+            self.storm();
+            self.finish();
+        });
+        let (digest, simulated) = (self.simulation.digest(), self.simulation.now());
+        let record = self.record.lock();
+        let (law, group) = (record.breach.as_ref().map(|(law, _)| *law), record.breach_group);
+        ran.map(|()| Report { digest, simulated, counts: record.counts.clone() }).map_err(|what| Failed {
+            law,
+            group,
+            what,
+        })
+    }
+
+    /// Runs clients and injects faults for the plan's duration.
+    ///
+    /// Each group's clients and each fault have their own random stream. Removing a group or skipping a fault thus changes neither the
+    /// load on the other groups nor the times of the other faults, which lets [`shrink`](super::shrink) keep a failure.
     fn storm(&mut self) {
         let root = Random::new(self.plan.setup.seed);
-        let (clients, faults) = (&mut root.stream("clients", 0), &mut root.stream("storm", 0));
-        let mut stretches = BTreeMap::<GroupId, Stretch>::new();
+        let (rounds, faults) = (&mut root.stream("rounds", 0), &mut root.stream("storm", 0));
+        let mut loads = BTreeMap::<GroupId, (Stretch, Random)>::new();
         let mut fault_at = Duration::from_millis(faults.below(3000));
         while self.simulation.now() < self.plan.duration {
             let now = self.simulation.now();
             for group in self.groups() {
-                let stretch = stretches.entry(group).or_default();
+                let new_load = || (Stretch::default(), root.stream("clients", group.0.into()));
+                let (stretch, clients) = loads.entry(group).or_insert_with(new_load);
                 if stretch.until <= now {
                     *stretch = Stretch::drawn(now, clients);
                 }
@@ -95,7 +125,9 @@ impl<E: Engine> Cluster<E> {
             }
             if fault_at <= now {
                 let lasts = faults.one_in(LASTING_ONE_IN);
-                self.strike(lasts, faults);
+                if let Some(mut chance) = self.simulation.admit_fault(faults) {
+                    self.strike(lasts, &mut chance);
+                }
                 // Some come in quick succession.
                 let micros =
                     faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> one_of(faults, [0, 0, 0, 0, 5]);
@@ -103,11 +135,11 @@ impl<E: Engine> Cluster<E> {
                     now + if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
                 if lasts && faults.one_in(2) {
                     let idle = Stretch { until: now + self.timeout * 3 / 2, ..Stretch::default() };
-                    stretches.values_mut().for_each(|stretch| *stretch = idle);
+                    loads.values_mut().for_each(|(stretch, _)| *stretch = idle);
                 }
             }
             let round = self.plan.look_every.as_micros() as u64;
-            self.run_for(Duration::from_micros(clients.between(round / 2, round)));
+            self.run_for(Duration::from_micros(rounds.between(round / 2, round)));
         }
     }
 

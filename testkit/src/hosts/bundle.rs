@@ -1,7 +1,10 @@
 //! Finds the frames of groups in what hosts send each other. `docs/wire-format.md` has the form of a bundle.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
 use bytes::Buf;
-use consensus_api::{Frame, Generation, GroupId};
+use consensus_api::{Frame, Generation, GroupId, Index, Message};
 
 const BUNDLE: u8 = 19;
 /// No host runs a group of this number.
@@ -10,6 +13,13 @@ const NOBODY: GroupId = GroupId(u32::MAX);
 /// The groups that a frame has something for.
 pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
     addresses(frame).map_or_else(|| vec![GroupId::ZERO], |found| found.iter().map(|it| it.0).collect())
+}
+
+/// Describes a frame of a host for a recording: the groups of a bundle, or the message of group 0.
+pub(crate) fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {
+    let Some(addresses) = addresses(&frame) else { return node::describe::<M>(frame) };
+    let groups: BTreeSet<u32> = addresses.iter().map(|(group, _)| group.0).collect();
+    (format!("Bundle {{ groups: {:?}, bytes: {} }}", Vec::from_iter(groups), frame.len()), None)
 }
 
 /// The frame without what it has for this group; `None` if nothing is left. What the hosts tell each other of the group stays.

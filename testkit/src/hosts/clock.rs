@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
-use super::agenda::{Agenda, Event, Slot};
 use super::executor::Turn;
+use super::scheduler::{Event, Scheduler};
 use crate::Random;
+use crate::kernel::queue::EventKey;
 use crate::shared::Shared;
 
 /// The true wall time at which every simulation begins.
@@ -25,7 +26,7 @@ pub(super) struct Wall {
 /// A monotonic clock with a start and a pace of its own, and a wall clock that may be wrong.
 #[derive(Clone)]
 pub struct SimulatedClock {
-    agenda: Shared<Agenda>,
+    scheduler: Shared<Scheduler>,
     wall: Shared<Wall>,
     turn: Shared<Turn>,
     start: Time,
@@ -35,13 +36,15 @@ pub struct SimulatedClock {
 
 impl SimulatedClock {
     pub(super) fn new(
-        (agenda, wall, turn): (Shared<Agenda>, Shared<Wall>, Shared<Turn>),
+        scheduler: Shared<Scheduler>,
+        wall: Shared<Wall>,
+        turn: Shared<Turn>,
         drift_ppm_max: u64,
         chance: &mut Random,
     ) -> Self {
         let drift_max = drift_ppm_max.min(MILLION as u64 / 2);
         let pace = MILLION - u128::from(drift_max) + u128::from(chance.between(0, 2 * drift_max));
-        Self { agenda, wall, turn, start: Time(chance.below(1 << 50)), pace }
+        Self { scheduler, wall, turn, start: Time(chance.below(1 << 50)), pace }
     }
 
     /// The first true time at which it shows `deadline`.
@@ -54,12 +57,12 @@ impl SimulatedClock {
 impl Clock for SimulatedClock {
     fn now(&self) -> Time {
         self.turn.lock().count_clock_read();
-        let nanos = self.agenda.lock().now.as_nanos() * self.pace / MILLION;
+        let nanos = self.scheduler.lock().queue.elapsed().as_nanos() * self.pace / MILLION;
         self.start + Duration::from_nanos(nanos as u64)
     }
 
     fn wall(&self) -> LogTime {
-        let millis = WALL_START.0 + self.agenda.lock().now.as_millis() as u64;
+        let millis = WALL_START.0 + self.scheduler.lock().queue.elapsed().as_millis() as u64;
         LogTime(millis.saturating_add_signed(self.wall.lock().skew_millis))
     }
 
@@ -85,13 +88,13 @@ impl fmt::Debug for SimulatedClock {
 
 struct SimulatedTimer {
     clock: SimulatedClock,
-    slot: Option<Slot>,
+    slot: Option<EventKey>,
 }
 
 impl SimulatedTimer {
     fn cancel(&mut self) {
         // The waker is dropped after the lock, for it may be the last hold on a task with timers.
-        let _waker = self.slot.take().and_then(|slot| self.clock.agenda.lock().cancel(slot));
+        let _waker = self.slot.take().and_then(|slot| self.clock.scheduler.lock().queue.cancel(slot));
     }
 }
 
@@ -103,7 +106,7 @@ impl Timer for SimulatedTimer {
         }
         if deadline != Time::MAX {
             let (at, ring) = (self.clock.true_time(deadline), Event::Wake(cx.waker().clone()));
-            self.slot = Some(self.clock.agenda.lock().plan_at(at, ring));
+            self.slot = Some(self.clock.scheduler.lock().queue.schedule_at(at, ring));
         }
         Poll::Pending
     }

@@ -1,7 +1,6 @@
 //! [`Disk`]: the disk of a simulated machine, with a storage of groups on it. [`SlowStorage`] makes that storage take time.
 
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
@@ -9,11 +8,10 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError};
 
-use super::agenda::Event;
 use super::process::{Condition, Process};
-use super::setup::draw;
+use super::scheduler::Event;
 use crate::Random;
-use crate::cluster::DiskFault;
+use crate::kernel::disk::{DiskFault, DiskLatency};
 use crate::shared::Shared;
 
 /// How often a storage looks for room on a disk that was struck. With a thread of its own it would do so unasked.
@@ -54,7 +52,7 @@ pub trait Disk: 'static {
 pub struct SlowStorage<S> {
     storage: S,
     process: Process,
-    delay: RangeInclusive<Duration>,
+    latency: DiskLatency,
     chance: Random,
     bell: Arc<Bell>,
     /// When the disk is done with the work under way.
@@ -78,14 +76,14 @@ impl Wake for Bell {
 }
 
 impl<S> SlowStorage<S> {
-    pub(super) fn new(storage: S, process: Process, delay: RangeInclusive<Duration>) -> Self {
+    pub(super) fn new(storage: S, process: Process, latency: DiskLatency) -> Self {
         let bell = Arc::new(Bell { has_rung: AtomicBool::new(true), task: Shared::default() });
         let chance = process.random("disk");
-        Self { storage, process, delay, chance, bell, due: None, retry: Duration::ZERO }
+        Self { storage, process, latency, chance, bell, due: None, retry: Duration::ZERO }
     }
 
     fn ring_at(&self, at: Duration) {
-        self.process.agenda.lock().plan_at(at, Event::Wake(self.bell.clone().into()));
+        self.process.scheduler.lock().queue.schedule_at(at, Event::Wake(self.bell.clone().into()));
     }
 }
 
@@ -119,7 +117,7 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
         }
         let (now, Condition { stalled_until, is_struck, .. }) =
             (self.process.now(), *self.process.condition.lock());
-        let due = self.due.unwrap_or_else(|| now + draw(&mut self.chance, &self.delay));
+        let due = self.due.unwrap_or_else(|| now + self.latency.draw(&mut self.chance));
         // A stall is looked at again and again, for the calm may end it early.
         let due = if due <= now { due.max(stalled_until.min(now + RETRY)) } else { due };
         if now < due {

@@ -4,14 +4,18 @@ use std::time::Duration;
 
 use consensus_api::NodeId;
 
-use super::agenda::Event;
 use super::clock::Wall;
 use super::machine::{Doom, End};
 use super::process::Condition;
-use super::setup::{Weather, draw, draw_up_to};
+use super::scheduler::Event;
+use super::setup::Weather;
 use super::simulation::Simulation;
 use crate::Random;
-use crate::cluster::DiskFault;
+use crate::kernel::delay::{Resolution, skewed};
+use crate::kernel::disk::DiskFault;
+use crate::kernel::partition::{self, DirectedLink};
+use crate::kernel::schedule::draw_interval;
+use crate::recording::Kind;
 
 /// A process that is to end amid a write ends after so long without one.
 const DOOM_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -100,7 +104,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Frames from one machine to another are lost.
     pub fn cut(&mut self, from: impl Into<NodeId>, to: impl Into<NodeId>) {
-        self.cut_until(from.into(), to.into(), Duration::MAX);
+        self.cut_until(&[(from.into(), to.into())], Duration::MAX);
     }
 
     /// Frames between two machines are lost, in both directions.
@@ -118,15 +122,14 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Undoes all cuts.
     pub fn heal(&mut self) {
-        self.tell("the network heals");
-        self.network.lock().heal();
+        self.log_event(Kind::Heal, None, "the network heals");
+        self.sockets.lock().heal();
     }
 
     /// Changes what the network does to the frames that are sent from now on.
     pub fn set_weather(&mut self, weather: Weather) {
         self.tell(format_args!("{weather:?}"));
-        let mut network = self.network.lock();
-        (network.weather, network.storm) = (weather, None);
+        self.sockets.lock().network.set_model(weather.link_model());
     }
 
     /// Causes a fault of a disk. Returns `false` if the disk does not support it.
@@ -137,16 +140,18 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     /// A disk finishes no write for so long.
     pub fn stall_disk(&mut self, node: impl Into<NodeId>, duration: Duration) {
         let (node, until) = (node.into(), self.now().saturating_add(duration));
-        self.tell(format_args!("the disk of node {node} stalls for {duration:?}"));
+        self.log_event(Kind::Fault, node, format_args!("the disk of node {node} stalls for {duration:?}"));
         self.machine(node).condition.lock().stalled_until = until;
     }
 
     /// Sets how far a wall clock is ahead of true time, and the bound that it states. A bound below the skew is a lie.
     pub fn set_wall(&mut self, node: impl Into<NodeId>, skew_millis: i64, bound: Option<Duration>) {
         let node = node.into();
-        self.tell(format_args!(
-            "the wall clock of node {node} is {skew_millis} ms ahead, and states {bound:?}"
-        ));
+        self.log_event(
+            Kind::Fault,
+            node,
+            format_args!("the wall clock of node {node} is {skew_millis} ms ahead, and states {bound:?}"),
+        );
         *self.machine(node).wall.lock() = Wall { skew_millis, bound };
     }
 
@@ -169,7 +174,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             }
             self.start(node);
         }
-        self.agenda.lock().is_calm = true;
+        let now = self.now();
+        self.scheduler.lock().faults.stop(now);
     }
 
     fn doom(&mut self, node: NodeId, operations: u64, doom: Doom) {
@@ -179,12 +185,19 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         machine.condition.lock().is_doomed = true;
         machine.installation.let_power_fail_after(operations);
         let life = machine.lives;
-        self.agenda.lock().plan_in(DOOM_WAIT_MAX, Event::Doom { node, life });
+        self.scheduler
+            .lock()
+            .queue
+            .schedule_in(DOOM_WAIT_MAX, Event::CrashTimeout { node, incarnation: life });
     }
 
     fn strike_until(&mut self, node: NodeId, fault: DiskFault, until: Duration) -> bool {
-        self.tell(format_args!("the disk of node {node} is struck: {fault:?}{}", until_when(until)));
-        self.agenda.lock().plan_at(until, Event::DiskRight(node));
+        self.log_event(
+            Kind::Fault,
+            node,
+            format_args!("the disk of node {node} is struck: {fault:?}{}", until_when(until)),
+        );
+        self.scheduler.lock().queue.schedule_at(until, Event::DiskFaultEnd(node));
         let mut chance = Random::new(self.chance.next());
         let machine = self.machine(node);
         let mut condition = machine.condition.lock();
@@ -195,13 +208,19 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     fn pause_until(&mut self, node: NodeId, until: Duration) {
         let Some(running) = &mut self.machine(node).running else { return };
         running.paused_until = until;
-        self.tell(format_args!("node {node} stands still{}", until_when(until)));
-        self.agenda.lock().plan_at(until, Event::Nothing);
+        self.log_event(Kind::Pause, node, format_args!("node {node} is paused{}", until_when(until)));
+        self.scheduler.lock().queue.schedule_at(until, Event::PauseEnd);
     }
 
-    fn cut_until(&mut self, from: NodeId, to: NodeId, until: Duration) {
-        self.tell(format_args!("frames from node {from} to node {to} are lost{}", until_when(until)));
-        self.network.lock().cut(from, to, until);
+    fn cut_until(&mut self, links: &[DirectedLink], until: Duration) {
+        if !links.is_empty() {
+            self.log_event(
+                Kind::Partition,
+                None,
+                format_args!("cut links: {}{}", partition::describe(links), until_when(until)),
+            );
+        }
+        links.iter().for_each(|(from, to)| self.sockets.lock().cut(*from, *to, until));
     }
 }
 
@@ -215,12 +234,18 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
         let end = self.now().saturating_add(duration);
         while self.now() < end {
-            let wait = draw(&mut self.chance, &(Duration::from_nanos(1)..=gap.saturating_mul(2)));
+            let wait = draw_interval(&mut self.chance, gap, Resolution::Nanos);
             self.run_for(wait.min(end.saturating_sub(self.now())));
-            if let Some(fault) = self.chance.pick(kinds).filter(|_| self.now() < end) {
+            let fault = self.chance.pick(kinds);
+            if let Some(fault) = fault.filter(|_| self.now() < end && self.scheduler.lock().faults.admit()) {
                 self.inject(*fault);
             }
         }
+    }
+
+    /// Numbers the next random fault, and returns a stream for its parameters. Returns `None` if [`Setup::skip`](super::Setup::skip) names it.
+    pub(crate) fn admit_fault(&self, parent: &Random) -> Option<Random> {
+        self.scheduler.lock().faults.admit_with_stream(parent)
     }
 
     /// Causes one fault.
@@ -231,13 +256,13 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Causes one fault. If it strikes a single machine, then this one.
     pub fn inject_at(&mut self, node: impl Into<NodeId>, fault: Fault) {
-        let duration = draw_up_to(&mut self.chance, self.setup.fault_duration_max);
+        let duration = skewed(&mut self.chance, self.setup.fault_duration_max);
         self.inject_for(node, fault, duration);
     }
 
     /// As [`inject_at`](Self::inject_at), for so long.
     pub fn inject_for(&mut self, node: impl Into<NodeId>, fault: Fault, duration: Duration) {
-        self.agenda.lock().is_calm = false;
+        self.scheduler.lock().faults.resume();
         let (node, until) = (node.into(), self.now().saturating_add(duration));
         match fault {
             Fault::Crash => self.bring_down(node, End::PowerLoss, duration),
@@ -246,7 +271,11 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 self.nodes().into_iter().for_each(|node| self.bring_down(node, End::PowerLoss, duration));
             }
             Fault::Pause => self.pause_until(node, until),
-            Fault::Partition | Fault::Cut => self.cut_some(node, fault == Fault::Partition, until),
+            Fault::Partition | Fault::Cut => {
+                let links =
+                    partition::around(node, &self.nodes(), fault == Fault::Partition, &mut self.chance);
+                self.cut_until(&links, until);
+            }
             Fault::Storm => self.begin_storm(until),
             Fault::DiskError => {
                 let error = DISK_ERRORS[self.chance.below(DISK_ERRORS.len() as u64) as usize];
@@ -259,7 +288,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                     WALL_JUMP_MILLIS_MAX[self.chance.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
                 let skew_millis = self.chance.between(0, 2 * most).cast_signed() - most.cast_signed();
                 self.set_wall(node, skew_millis, None);
-                self.agenda.lock().plan_at(until, Event::WallRight(node));
+                self.scheduler.lock().queue.schedule_at(until, Event::WallJumpEnd(node));
             }
         }
     }
@@ -276,31 +305,14 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.doom(node, operations, Doom { end, down_for: Some(down_for) });
     }
 
-    /// Parts the machines into `node`'s side and the other; or cuts some links of `node`.
-    fn cut_some(&mut self, node: NodeId, is_partition: bool, until: Duration) {
-        let nodes = self.nodes();
-        let side: Vec<NodeId> =
-            nodes.iter().copied().filter(|it| *it == node || self.chance.one_in(4)).collect();
-        for (from, to) in nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to))) {
-            let is_cut = if is_partition {
-                side.contains(&from) != side.contains(&to)
-            } else {
-                (from == node) != (to == node) && self.chance.one_in(2)
-            };
-            if is_cut {
-                self.cut_until(from, to, until);
-            }
-        }
-    }
-
     fn begin_storm(&mut self, until: Duration) {
         let chance = &mut self.chance;
         let mut odds = || [0, 2, 5, 20][chance.below(4) as usize];
         let (lost_one_in, doubled_one_in, late_one_in) = (odds(), odds(), odds());
-        let delay = Duration::ZERO..=draw_up_to(chance, Duration::from_millis(100));
+        let delay = Duration::ZERO..=skewed(chance, Duration::from_millis(100));
         let lateness_max = self.setup.fault_duration_max;
         let storm = Weather { delay, lost_one_in, doubled_one_in, late_one_in, lateness_max };
         self.tell(format_args!("{storm:?}{}", until_when(until)));
-        self.network.lock().storm = Some((storm, until));
+        self.sockets.lock().network.set_temporary_model(storm.link_model(), until);
     }
 }

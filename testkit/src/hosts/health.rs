@@ -35,11 +35,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Whether the link from one machine to another is cut.
     pub fn is_cut(&self, from: impl Into<NodeId>, to: impl Into<NodeId>) -> bool {
-        self.network.lock().is_cut(from.into(), to.into())
+        self.sockets.lock().is_cut(from.into(), to.into())
     }
 
     /// Whether frames may be lost on links that are whole, or late ones are still on their way.
     pub fn is_stormy(&self) -> bool {
-        self.network.lock().is_stormy()
+        let now = self.now();
+        self.sockets.lock().network.is_unreliable(now)
     }
 }

@@ -9,10 +9,10 @@ use consensus_api::{
     TransportEvent, WriteSeq,
 };
 
-use super::agenda::Event;
 use super::hindrances::{Hindrance, Hindrances, Work};
 use super::network::SimulatedTransport;
 use super::process::Process;
+use super::scheduler::Event;
 
 /// The storage or the transport of a process. See [`Hindrances::wrap`].
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl<L: LogStorage> LogStorage for HinderedLog<L> {
         if let Some(until) = stalled_until {
             hindrances.0.lock().tally.stalled_writes += u64::from(self.awaited.is_some());
             if std::mem::replace(&mut self.wakes_at, until) != until {
-                process.agenda.lock().plan_at(until, Event::Wake(cx.waker().clone()));
+                process.scheduler.lock().queue.schedule_at(until, Event::Wake(cx.waker().clone()));
             }
             return Poll::Pending;
         }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use consensus_api::{Frame, GroupId, NodeId};
 
-use super::agenda::Event;
 use super::bundle;
 use super::process::Process;
-use super::setup::draw_up_to;
+use crate::kernel::delay::skewed;
+use crate::kernel::network::Packet;
 use crate::shared::Shared;
 
 /// Of each group and link, so many frames are kept to come again.
@@ -139,7 +139,10 @@ impl State {
         let mut chance = at.random("echoes").stream("before", self.tally.echoes);
         for ((_, from, to), frame) in frames {
             self.tally.echoes += 1;
-            at.agenda.lock().plan_in(draw_up_to(&mut chance, delay_max), Event::Frame { from, to, frame });
+            at.scheduler
+                .lock()
+                .queue
+                .schedule_in(skewed(&mut chance, delay_max), Packet::injected(from, to, frame).into());
         }
     }
 }

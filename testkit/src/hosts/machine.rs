@@ -14,7 +14,7 @@ use super::network::SimulatedTransport;
 use super::process::{Condition, Process};
 use super::setup::Setup;
 use crate::Random;
-use crate::cluster::DiskFault;
+use crate::kernel::disk::DiskFault;
 use crate::shared::Shared;
 
 /// Why a program could not start.
@@ -65,7 +65,7 @@ where
         transport: SimulatedTransport,
         setup: &Setup,
     ) -> Result<Starting<A>, StorageError> {
-        let storage = SlowStorage::new(self.disk.open()?, process.clone(), setup.disk_delay.clone());
+        let storage = SlowStorage::new(self.disk.open()?, process.clone(), setup.disk_latency());
         Ok(Box::pin((self.program)(Boot { process, storage, transport })))
     }
 

@@ -18,8 +18,7 @@
 //!
 //! To test it, run a seed twice and compare the [digests](Simulation::digest).
 
-mod agenda;
-mod bundle;
+pub(crate) mod bundle;
 mod clock;
 mod disk;
 mod executor;
@@ -30,6 +29,7 @@ mod hindrances;
 mod machine;
 mod network;
 mod process;
+mod scheduler;
 mod setup;
 mod simulation;
 
@@ -45,4 +45,4 @@ pub use process::Process;
 pub use setup::{Setup, Weather};
 pub use simulation::{Simulation, Task};
 
-pub use crate::cluster::DiskFault;
+pub use crate::kernel::disk::DiskFault;

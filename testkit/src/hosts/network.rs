@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
 
-use super::agenda::{Agenda, Event};
-use super::setup::{Weather, draw, draw_up_to};
-use crate::Random;
+use super::scheduler::{Event, Scheduler};
+use crate::kernel::delay::skewed;
+use crate::kernel::network::{DropCause, Network, Outgoing, Packet};
+use crate::kernel::partition::{DirectedLink, links_where};
+use crate::recording::Kind;
 use crate::shared::Shared;
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
@@ -47,89 +49,78 @@ enum Connection {
     Closed,
 }
 
-/// One direction between two machines.
-#[derive(Default)]
-struct Link {
-    cut_until: Duration,
-    connection: Connection,
-    /// For each lane, when its last frame arrives.
-    busy_until: [Duration; 3],
-}
-
-pub(super) struct Network {
-    agenda: Shared<Agenda>,
-    chance: Random,
-    pub(super) weather: Weather,
-    /// Other weather, and when it ends.
-    pub(super) storm: Option<(Weather, Duration)>,
-    /// When the last frame arrives that is late.
-    late_until: Duration,
-    pub(super) traffic: Traffic,
+/// The connections and ports of all processes, on top of the kernel's network.
+pub(super) struct Sockets {
+    scheduler: Shared<Scheduler>,
+    pub(super) network: Network,
     ports: BTreeMap<NodeId, Port>,
-    links: BTreeMap<(NodeId, NodeId), Link>,
+    connections: BTreeMap<DirectedLink, Connection>,
+    /// Whether the journal shows a cut whose end it has not shown yet.
+    is_partitioned: bool,
 }
 
-impl Network {
-    pub(super) fn new(agenda: Shared<Agenda>, nodes: &[NodeId], weather: Weather, chance: Random) -> Self {
-        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
-        let links = pairs.filter(|(from, to)| from != to).map(|pair| (pair, Link::default())).collect();
-        let (ports, traffic) = (BTreeMap::new(), Traffic::default());
-        Self { agenda, chance, weather, storm: None, late_until: Duration::ZERO, traffic, ports, links }
+impl Sockets {
+    pub(super) fn new(scheduler: Shared<Scheduler>, nodes: &[NodeId], network: Network) -> Self {
+        let links = links_where(nodes, |_, _| true);
+        let connections = links.into_iter().map(|link| (link, Connection::Untried)).collect();
+        Self { scheduler, network, ports: BTreeMap::new(), connections, is_partitioned: false }
+    }
+
+    pub(super) const fn traffic(&self) -> Traffic {
+        Traffic { frames: self.network.counts.sent, bytes: self.network.bytes_sent }
     }
 
     fn now(&self) -> Duration {
-        self.agenda.lock().now
+        self.scheduler.lock().queue.elapsed()
     }
 
-    fn links_where(&self, is_meant: impl Fn(NodeId, NodeId) -> bool) -> Vec<(NodeId, NodeId)> {
-        self.links.keys().copied().filter(|(from, to)| is_meant(*from, *to)).collect()
+    /// Schedules a probe of each selected link, at a random time within `delay_max`.
+    fn probe_links(&mut self, selects: impl Fn(NodeId, NodeId) -> bool, delay_max: Duration) {
+        let links: Vec<_> =
+            self.connections.keys().copied().filter(|(from, to)| selects(*from, *to)).collect();
+        for (from, to) in links {
+            self.schedule_probe(from, to, self.now(), delay_max);
+        }
     }
 
-    fn plan_probe(&mut self, (from, to): (NodeId, NodeId), after: Duration, wait_max: Duration) {
-        let at = after.saturating_add(draw_up_to(&mut self.chance, wait_max));
-        self.agenda.lock().plan_at(at, Event::Probe { from, to });
+    fn schedule_probe(&mut self, from: NodeId, to: NodeId, earliest: Duration, delay_max: Duration) {
+        let due = earliest.saturating_add(skewed(&mut self.network.random, delay_max));
+        self.scheduler.lock().queue.schedule_at(due, Event::Probe { from, to });
     }
 
     fn open_port(&mut self, node: NodeId, life: u64) {
         self.ports.insert(node, Port { life, inbox: VecDeque::new(), waker: None });
-        for pair in self.links_where(|from, to| from == node || to == node) {
-            self.plan_probe(pair, self.now(), DIAL_MAX);
-        }
+        self.probe_links(|from, to| from == node || to == node, DIAL_MAX);
     }
 
     /// A process is gone. Unless it went silently, its system tells the peers.
     pub(super) fn close_port(&mut self, node: NodeId, is_silent: bool) {
         self.ports.remove(&node);
-        for (_, link) in self.links.iter_mut().filter(|((from, _), _)| *from == node) {
-            link.connection = Connection::Untried;
+        for (_, connection) in self.connections.iter_mut().filter(|((from, _), _)| *from == node) {
+            *connection = Connection::Untried;
         }
-        for pair in self.links_where(|_, to| to == node) {
-            self.plan_probe(pair, self.now(), if is_silent { SILENCE_MAX } else { DIAL_MAX });
-        }
+        self.probe_links(|_, to| to == node, if is_silent { SILENCE_MAX } else { DIAL_MAX });
     }
 
     /// Frames in this direction are lost until then, at least.
     pub(super) fn cut(&mut self, from: NodeId, to: NodeId, until: Duration) {
-        let Some(link) = self.links.get_mut(&(from, to)) else { return };
-        link.cut_until = link.cut_until.max(until);
-        self.plan_probe((from, to), self.now(), SILENCE_MAX);
-        self.plan_probe((from, to), until, DIAL_MAX);
+        if !self.connections.contains_key(&(from, to)) {
+            return;
+        }
+        self.network.cut(from, to, until);
+        self.is_partitioned = true;
+        self.schedule_probe(from, to, self.now(), SILENCE_MAX);
+        self.schedule_probe(from, to, until, DIAL_MAX);
     }
 
     pub(super) fn heal(&mut self) {
-        self.links.values_mut().for_each(|link| link.cut_until = Duration::ZERO);
-        for pair in self.links_where(|_, _| true) {
-            self.plan_probe(pair, self.now(), DIAL_MAX);
-        }
+        self.network.heal();
+        self.is_partitioned = false;
+        self.probe_links(|_, _| true, DIAL_MAX);
     }
 
     pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.links.get(&(from, to)).is_some_and(|link| self.now() < link.cut_until)
-    }
-
-    pub(super) fn is_stormy(&self) -> bool {
-        let until = self.storm.as_ref().map_or(self.late_until, |(_, until)| self.late_until.max(*until));
-        self.now() < until || self.weather.lost_one_in != 0
+        self.network.is_cut(from, to, self.now())
     }
 
     /// The life of the process that a frame would reach now.
@@ -139,11 +130,16 @@ impl Network {
 
     /// Tells a sender what has become of its connection.
     pub(super) fn probe(&mut self, from: NodeId, to: NodeId) {
+        // A cut ends without an event of its own, but a probe always follows.
+        if self.is_partitioned && !self.network.has_cuts(self.now()) {
+            self.is_partitioned = false;
+            self.scheduler.lock().log(Kind::Heal, None, "all cuts have ended");
+        }
         let found = self.reaches(from, to).map_or(Connection::Closed, Connection::Open);
-        let link = self.links.get_mut(&(from, to)).filter(|_| self.ports.contains_key(&from));
-        let Some(link) = link.filter(|link| link.connection != found) else { return };
-        let believed = std::mem::replace(&mut link.connection, found);
-        if found == Connection::Closed || matches!(believed, Connection::Open(_)) {
+        let connection = self.connections.get_mut(&(from, to)).filter(|_| self.ports.contains_key(&from));
+        let Some(connection) = connection.filter(|connection| **connection != found) else { return };
+        let previous = std::mem::replace(connection, found);
+        if found == Connection::Closed || matches!(previous, Connection::Open(_)) {
             self.hand_over(from, TransportEvent::Unreachable(to));
         }
         if found != Connection::Closed {
@@ -151,9 +147,19 @@ impl Network {
         }
     }
 
-    pub(super) fn deliver(&mut self, from: NodeId, to: NodeId, frame: Frame) {
-        let has_room = self.ports.get(&to).is_some_and(|port| port.inbox.len() < INBOX_FRAMES_MAX);
-        if has_room && self.reaches(from, to).is_some() {
+    /// Puts a frame into its receiver's inbox. Drops the frame if the link was cut meanwhile, the receiver is down, or the inbox is full.
+    pub(super) fn deliver(&mut self, packet: Packet) {
+        let (from, to) = (packet.from, packet.to);
+        let rejection = match self.ports.get(&to) {
+            None => Some(DropCause::ReceiverDown),
+            Some(_) if self.is_cut(from, to) => Some(DropCause::Cut),
+            Some(port) => (port.inbox.len() >= INBOX_FRAMES_MAX).then_some(DropCause::QueueFull),
+        };
+        let frame = {
+            let Scheduler { queue, journal, .. } = &mut *self.scheduler.lock();
+            self.network.receive(packet, rejection, queue, journal)
+        };
+        if let Some(frame) = frame {
             self.hand_over(to, TransportEvent::Frame { from, frame });
         }
     }
@@ -167,46 +173,29 @@ impl Network {
     }
 
     fn send(&mut self, from: NodeId, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let (now, reached) = (self.now(), self.reaches(from, to));
-        let link = self.links.get_mut(&(from, to)).ok_or(SendError::UnknownPeer)?;
-        let gets_through = match link.connection {
+        let reached = self.reaches(from, to);
+        let is_connected = match self.connections.get(&(from, to)).ok_or(SendError::UnknownPeer)? {
             Connection::Closed => return Err(SendError::Unreachable),
             Connection::Untried => reached.is_some(),
-            Connection::Open(life) => reached == Some(life),
+            Connection::Open(life) => reached == Some(*life),
         };
-        self.traffic.frames += 1;
-        self.traffic.bytes += frame.len() as u64;
-        let storm = self.storm.as_ref().filter(|(_, until)| now < *until);
-        let (weather, chance) = (storm.map_or(&self.weather, |(storm, _)| storm), &mut self.chance);
-        if !gets_through || chance.one_in(weather.lost_one_in) {
-            return Ok(());
-        }
-        let busy_until = &mut link.busy_until[lane as usize];
-        *busy_until = (now + draw(chance, &weather.delay)).max(*busy_until);
-        let copies = [chance.one_in(weather.late_one_in), true];
-        for is_late in copies.into_iter().take(1 + usize::from(chance.one_in(weather.doubled_one_in))) {
-            let lateness = if is_late { draw_up_to(chance, weather.lateness_max) } else { Duration::ZERO };
-            if is_late {
-                self.late_until = self.late_until.max(*busy_until + lateness);
-            }
-            self.agenda
-                .lock()
-                .plan_at(*busy_until + lateness, Event::Frame { from, to, frame: frame.clone() });
-        }
+        let Scheduler { queue, journal, .. } = &mut *self.scheduler.lock();
+        // As with TCP, the sender does not learn that the frame was dropped.
+        let _ = self.network.send(Outgoing { from, to, lane, frame, is_connected }, queue, journal);
         Ok(())
     }
 }
 
 /// The transport of one process. It knows all machines of the simulation, and needs no addresses.
 pub struct SimulatedTransport {
-    pub(super) network: Shared<Network>,
+    pub(super) sockets: Shared<Sockets>,
     pub(super) node: NodeId,
     pub(super) life: u64,
 }
 
 impl SimulatedTransport {
-    fn is_open(&self, network: &Network) -> bool {
-        network.ports.get(&self.node).is_some_and(|port| port.life == self.life)
+    fn is_open(&self, sockets: &Sockets) -> bool {
+        sockets.ports.get(&self.node).is_some_and(|port| port.life == self.life)
     }
 }
 
@@ -218,24 +207,24 @@ impl Transport for SimulatedTransport {
                 "node {other} was started on machine {own}; use `Process::id`"
             )));
         }
-        self.network.lock().open_port(self.node, self.life);
+        self.sockets.lock().open_port(self.node, self.life);
         Ok(())
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let mut network = self.network.lock();
+        let mut sockets = self.sockets.lock();
         if frame.len() > FRAME_BYTES_MAX {
             return Err(SendError::TooLarge);
         }
-        if !self.is_open(&network) {
+        if !self.is_open(&sockets) {
             return Err(SendError::Unreachable);
         }
-        network.send(self.node, to, lane, frame)
+        sockets.send(self.node, to, lane, frame)
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        let mut network = self.network.lock();
-        let Some(port) = network.ports.get_mut(&self.node).filter(|port| port.life == self.life) else {
+        let mut sockets = self.sockets.lock();
+        let Some(port) = sockets.ports.get_mut(&self.node).filter(|port| port.life == self.life) else {
             return Poll::Pending;
         };
         port.waker = Some(cx.waker().clone());
@@ -249,9 +238,9 @@ impl Transport for SimulatedTransport {
 
 impl Drop for SimulatedTransport {
     fn drop(&mut self) {
-        let mut network = self.network.lock();
-        if self.is_open(&network) {
-            network.close_port(self.node, false);
+        let mut sockets = self.sockets.lock();
+        if self.is_open(&sockets) {
+            sockets.close_port(self.node, false);
         }
     }
 }

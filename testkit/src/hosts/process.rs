@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use consensus_api::{Clock, NodeId};
 
-use super::agenda::Agenda;
 use super::clock::SimulatedClock;
+use super::scheduler::Scheduler;
 use crate::Random;
+use crate::recording::{Event, Kind};
 use crate::shared::Shared;
 
 /// What the simulator has done to a machine's disk.
@@ -32,7 +33,7 @@ pub struct Process {
     pub(super) life: u64,
     pub(super) chance: Random,
     pub(super) clock: SimulatedClock,
-    pub(super) agenda: Shared<Agenda>,
+    pub(super) scheduler: Shared<Scheduler>,
     pub(super) condition: Shared<Condition>,
     /// Why it ends after this turn.
     pub(super) exit: Shared<Option<String>>,
@@ -66,17 +67,17 @@ impl Process {
 
     /// True time since the start of the simulation, for checkers. It stands still during a turn.
     pub fn now(&self) -> Duration {
-        self.agenda.lock().now
+        self.scheduler.lock().queue.elapsed()
     }
 
     /// A number above all that any process got before: the order of calls and answers in a history.
     pub fn stamp(&self) -> u64 {
-        self.agenda.lock().stamp()
+        self.scheduler.lock().queue.next_sequence()
     }
 
     /// Whether the faults are over: see [`Simulation::calm`](super::Simulation::calm).
     pub fn is_calm(&self) -> bool {
-        self.agenda.lock().is_calm
+        self.scheduler.lock().faults.stopped_at().is_some()
     }
 
     /// Whether its disk has had a fault in this life. If not, an error of the storage is a bug.
@@ -88,7 +89,14 @@ impl Process {
     /// Writes a line into the journal.
     pub fn tell(&self, what: impl Display) {
         let line = format!("node {}: {what}", self.node);
-        self.agenda.lock().tell(line);
+        self.scheduler.lock().log(Kind::Note, Some(self.node), line);
+    }
+
+    /// Records an event on this process's node, if the simulation is recording. `complete` fills in the details.
+    pub(crate) fn record(&self, kind: Kind, complete: impl FnOnce(Event) -> Event) {
+        let mut scheduler = self.scheduler.lock();
+        let now = scheduler.queue.now();
+        scheduler.journal.record(|| complete(Event::when(now, kind).on(self.node)));
     }
 
     /// Ends the process after this turn. It is started again a little later, as a supervisor would do.

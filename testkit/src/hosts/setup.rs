@@ -3,7 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::Random;
+use crate::kernel::delay::Resolution;
+use crate::kernel::disk::DiskLatency;
+use crate::kernel::network::{FrameOrder, LinkModel};
 
 /// What a [`Simulation`](super::Simulation) begins with. Take [`Setup::new`], and change the fields that you need.
 #[derive(Clone, Debug)]
@@ -31,6 +33,9 @@ pub struct Setup {
     pub patience: Duration,
     /// Whether the journal is printed as it is written.
     pub tells: bool,
+    /// Bit mask of the random faults to skip, by their number in the run; only the first 64 can be skipped. It applies to
+    /// [`Simulation::run_with_faults`](super::Simulation::run_with_faults) and [`groups::run`](crate::groups::run).
+    pub skip: u64,
 }
 
 impl Setup {
@@ -48,7 +53,14 @@ impl Setup {
             fault_duration_max: Duration::from_secs(5),
             patience: Duration::from_secs(120),
             tells: false,
+            skip: 0,
         }
+    }
+
+    /// Returns the latency of a disk. Stalls are injected as [`Fault::DiskStall`](super::Fault::DiskStall) instead.
+    pub(super) fn disk_latency(&self) -> DiskLatency {
+        let normal = self.disk_delay.clone();
+        DiskLatency { resolution: Resolution::Nanos, normal, stall_one_in: 0, stall_max: Duration::ZERO }
     }
 }
 
@@ -76,15 +88,16 @@ impl Weather {
         late_one_in: 0,
         lateness_max: Duration::ZERO,
     };
-}
 
-/// A duration in this range.
-pub(super) fn draw(chance: &mut Random, range: &RangeInclusive<Duration>) -> Duration {
-    Duration::from_nanos(chance.between(range.start().as_nanos() as u64, range.end().as_nanos() as u64))
-}
-
-/// A duration of at most `most`. Short ones are likelier, for many bugs need two events close together.
-pub(super) fn draw_up_to(chance: &mut Random, most: Duration) -> Duration {
-    let most = most / [1, 1, 4, 32][chance.below(4) as usize];
-    draw(chance, &(Duration::ZERO..=most))
+    pub(super) fn link_model(&self) -> LinkModel {
+        LinkModel {
+            order: FrameOrder::FifoPerLane,
+            delay: self.delay.clone(),
+            loss_one_in: self.lost_one_in,
+            duplicate_one_in: self.doubled_one_in,
+            late_one_in: self.late_one_in,
+            late_max: self.lateness_max,
+            in_flight_max: 0,
+        }
+    }
 }

@@ -8,15 +8,19 @@ use std::time::Duration;
 use consensus_api::NodeId;
 use tokio::task::JoinHandle;
 
-use super::agenda::{Agenda, Event};
 use super::clock::SimulatedClock;
 use super::disk::Disk;
 use super::executor::Executor;
 use super::machine::{Boot, BootError, End, Installed, Machine, Running};
-use super::network::{Network, SimulatedTransport, Traffic};
+use super::network::{SimulatedTransport, Sockets, Traffic};
 use super::process::Process;
-use super::setup::{Setup, draw};
+use super::scheduler::{Event, Scheduler};
+use super::setup::Setup;
 use crate::Random;
+use crate::kernel::delay::Resolution;
+use crate::kernel::journal::DescribeFrame;
+use crate::kernel::network::Network;
+use crate::recording::{Kind, Recording};
 use crate::shared::Shared;
 
 /// How long a supervisor waits before it starts a process that has exited.
@@ -29,8 +33,8 @@ const FAILURE_LINES_MAX: usize = 40;
 /// Nothing happens between calls. A method that takes a node panics if the simulation has no such machine.
 pub struct Simulation<A> {
     pub(super) setup: Setup,
-    pub(super) agenda: Shared<Agenda>,
-    pub(super) network: Shared<Network>,
+    pub(super) scheduler: Shared<Scheduler>,
+    pub(super) sockets: Shared<Sockets>,
     pub(super) machines: BTreeMap<NodeId, Machine<A>>,
     /// For the faults that it draws.
     pub(super) chance: Random,
@@ -69,9 +73,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     {
         let (root, program) = (Random::new(setup.seed), Rc::new(program));
         let nodes: Vec<NodeId> = (1..=setup.nodes).map(NodeId).collect();
-        let agenda = Shared::<Agenda>::default();
-        agenda.lock().tells = setup.tells;
-        let network = Network::new(agenda.clone(), &nodes, setup.weather.clone(), root.stream("network", 0));
+        let scheduler = Shared::new(Scheduler::new(&setup));
+        let network = Network::new(setup.weather.link_model(), root.stream("network", 0));
+        let sockets = Shared::new(Sockets::new(scheduler.clone(), &nodes, network));
         let machine = |node: &NodeId| {
             let mut chance = root.stream("machine", node.0);
             let installed = Installed { disk: disk(chance.next()), program: program.clone() };
@@ -79,7 +83,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         };
         let machines = nodes.iter().map(machine).collect();
         let (chance, turns) = (root.stream("faults", 0), root.stream("turns", 0));
-        let mut simulation = Self { setup, agenda, network: Shared::new(network), machines, chance, turns };
+        let mut simulation = Self { setup, scheduler, sockets, machines, chance, turns };
         nodes.into_iter().for_each(|node| simulation.start(node));
         simulation
     }
@@ -96,7 +100,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// True time since the start.
     pub fn now(&self) -> Duration {
-        self.agenda.lock().now
+        self.scheduler.lock().queue.elapsed()
     }
 
     /// What a process's program returned. `None` while the machine is down, or the program has not returned.
@@ -111,29 +115,64 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// What the processes have sent so far.
     pub fn traffic(&self) -> Traffic {
-        self.network.lock().traffic
+        self.sockets.lock().traffic()
     }
 
     /// A hash of all that has happened: the time of each event, and what each frame says. Equal seeds give equal digests.
     pub fn digest(&self) -> u64 {
-        self.agenda.lock().digest()
+        self.scheduler.lock().digest()
     }
 
     /// The latest faults, starts and exits, and what was told, a line each.
     pub fn journal(&self) -> String {
-        self.agenda.lock().journal(usize::MAX)
+        self.scheduler.lock().last_lines(usize::MAX)
     }
 
     /// Writes a line into the journal.
     pub fn tell(&self, what: impl Display) {
-        let line = what.to_string();
-        self.agenda.lock().tell(line);
+        self.log_event(Kind::Note, None, what);
+    }
+
+    /// Adds a line to the journal, and an event of `kind` to the recording.
+    pub(crate) fn log_event(&self, kind: Kind, node: impl Into<Option<NodeId>>, text: impl Display) {
+        // Formats before locking: a `Display` implementation may read the simulated time.
+        let line = text.to_string();
+        self.scheduler.lock().log(kind, node.into(), line);
+    }
+
+    /// Adds a line to the journal, but no event to the recording.
+    pub(crate) fn log_line(&self, text: impl FnOnce() -> String) {
+        let Scheduler { queue, journal, .. } = &mut *self.scheduler.lock();
+        journal.line(queue.now(), text);
+    }
+
+    /// Records frames, starts, crashes, faults and journal lines into `recording` from now on. Recording does not change the run.
+    pub fn start_recording(&mut self, recording: Recording) {
+        self.start_recording_with(recording, |frame| (format!("Frame {{ bytes: {} }}", frame.len()), None));
+    }
+
+    pub(crate) fn start_recording_with(&self, recording: Recording, describe: DescribeFrame) {
+        self.scheduler.lock().journal.start_recording(recording, describe);
+        for process in self.nodes().into_iter().filter_map(|node| self.process(node)) {
+            process.record(Kind::Start, |event| event.saying(format!("node {} is running", process.id())));
+        }
+    }
+
+    /// Stops recording, and returns the recording. Returns `None` if the simulation was not recording.
+    pub fn take_recording(&mut self) -> Option<Recording> {
+        self.scheduler.lock().journal.take_recording()
     }
 
     /// Fails the run: panics with the seed, the time and the end of the journal.
     #[track_caller]
     pub fn fail(&self, what: impl Display) -> ! {
-        let journal = self.agenda.lock().journal(FAILURE_LINES_MAX);
+        let what = what.to_string();
+        let journal = {
+            let mut scheduler = self.scheduler.lock();
+            let now = scheduler.queue.now();
+            scheduler.journal.violation(now, None, || what.clone());
+            scheduler.last_lines(FAILURE_LINES_MAX)
+        };
         panic!("seed {} at {:.6} s: {what}\n{journal}", self.seed(), self.now().as_secs_f64())
     }
 
@@ -207,21 +246,26 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         if self.machine(node).running.is_some() {
             return;
         }
-        self.tell(format_args!("node {node} starts"));
-        let (setup, agenda, network) = (self.setup.clone(), self.agenda.clone(), self.network.clone());
+        self.log_event(Kind::Start, node, format_args!("node {node} starts"));
+        let (setup, scheduler, sockets) = (self.setup.clone(), self.scheduler.clone(), self.sockets.clone());
         let (now, machine) = (self.now(), self.machine(node));
         let struck_until = machine.condition.lock().struck_until;
         machine.condition.lock().is_struck = now < struck_until;
         machine.lives += 1;
         let (life, turn) = (machine.lives, Shared::default());
         let mut chance = Random::new(setup.seed).stream("process", node.0).stream("life", life);
-        let parts = (agenda.clone(), machine.wall.clone(), turn.clone());
-        let clock = SimulatedClock::new(parts, setup.drift_ppm_max, &mut chance);
+        let clock = SimulatedClock::new(
+            scheduler.clone(),
+            machine.wall.clone(),
+            turn.clone(),
+            setup.drift_ppm_max,
+            &mut chance,
+        );
         let condition = machine.condition.clone();
-        let process = Process { node, life, chance, clock, agenda, condition, exit: Shared::default() };
+        let process = Process { node, life, chance, clock, scheduler, condition, exit: Shared::default() };
         let (executor, app) = (Executor::new(turn), Shared::new(None));
         let within = executor.handle().enter();
-        let transport = SimulatedTransport { network, node, life };
+        let transport = SimulatedTransport { sockets, node, life };
         let starting = machine.installation.boot(process.clone(), transport, &setup);
         let (exits, started) = (process.clone(), app.clone());
         tokio::spawn(async move {
@@ -243,16 +287,16 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     /// Ends a machine's process at once, and plans its next start.
     pub(super) fn end(&mut self, node: NodeId, end: End, down_for: Option<Duration>) {
         let how = if end == End::Kill { "is killed" } else { "loses power" };
-        self.tell(format_args!("node {node} {how}"));
+        self.log_event(Kind::Stop, node, format_args!("node {node} {how}"));
         // Network and disk first: whatever the tasks do while they are dropped must have no effect.
-        self.network.lock().close_port(node, end == End::PowerLoss);
+        self.sockets.lock().close_port(node, end == End::PowerLoss);
         let machine = self.machine(node);
         machine.installation.end(end);
         machine.running = None;
         machine.condition.lock().is_doomed = false;
-        let after_life = machine.lives;
+        let after_incarnation = machine.lives;
         if let Some(wait) = down_for {
-            self.agenda.lock().plan_in(wait, Event::Start { node, after_life });
+            self.scheduler.lock().queue.schedule_in(wait, Event::Start { node, after_incarnation });
         }
     }
 
@@ -268,28 +312,33 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         for (node, machine) in &mut self.machines {
             if !machine.has_turn_planned && machine.awake(now).is_some_and(|it| it.executor.has_work()) {
                 machine.has_turn_planned = true;
-                self.agenda.lock().plan_in(draw(&mut self.turns, &self.setup.turn_delay), Event::Turn(*node));
+                let delay = Resolution::Nanos.uniform(&mut self.turns, &self.setup.turn_delay);
+                self.scheduler.lock().queue.schedule_in(delay, Event::Poll(*node));
             }
         }
-        let Some(event) = self.agenda.lock().next(end) else { return false };
+        let Some(event) = self.scheduler.lock().next_event(end) else { return false };
         match event {
             Event::Wake(waker) => waker.wake(),
-            Event::Turn(node) => self.take_turn(node),
-            Event::Frame { from, to, frame } => self.network.lock().deliver(from, to, frame),
-            Event::Probe { from, to } => self.network.lock().probe(from, to),
-            Event::Start { node, after_life } if self.machine(node).lives == after_life => self.start(node),
-            Event::Doom { node, life } if self.machine(node).lives == life => drop(self.meet_doom(node)),
-            Event::DiskRight(node) => {
+            Event::Poll(node) => self.take_turn(node),
+            Event::Frame(packet) => self.sockets.lock().deliver(packet),
+            Event::Probe { from, to } => self.sockets.lock().probe(from, to),
+            Event::Start { node, after_incarnation } if self.machine(node).lives == after_incarnation => {
+                self.start(node);
+            }
+            Event::CrashTimeout { node, incarnation: life } if self.machine(node).lives == life => {
+                self.meet_doom(node);
+            }
+            Event::DiskFaultEnd(node) => {
                 let (now, machine) = (self.now(), self.machine(node));
                 if machine.condition.lock().struck_until <= now {
                     machine.installation.calm();
                 }
             }
-            Event::WallRight(node) => {
+            Event::WallJumpEnd(node) => {
                 let machine = self.machine(node);
                 *machine.wall.lock() = machine.usual_wall;
             }
-            Event::Start { .. } | Event::Doom { .. } | Event::Nothing => {}
+            Event::Start { .. } | Event::CrashTimeout { .. } | Event::PauseEnd => {}
         }
         true
     }
@@ -304,7 +353,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             self.fail(format_args!("node {node} {what}"));
         }
         if let Some(cause) = exit {
-            self.tell(format_args!("node {node} exits: {cause}"));
+            self.log_event(Kind::Note, node, format_args!("node {node} exits: {cause}"));
             if !self.meet_doom(node) {
                 self.end(node, End::Kill, Some(RESTART_DELAY));
             }
@@ -315,11 +364,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 impl<A> Drop for Simulation<A> {
     fn drop(&mut self) {
         for (node, machine) in &mut self.machines {
-            self.network.lock().close_port(*node, true);
+            self.sockets.lock().close_port(*node, true);
             machine.installation.end(End::Kill);
             machine.running = None;
         }
-        let _events = self.agenda.lock().clear();
+        // Breaks a reference cycle: wakers hold tasks, and tasks hold the scheduler.
+        let _events = self.scheduler.lock().queue.take_all();
     }
 }
 

@@ -8,6 +8,7 @@ use consensus_api::{GroupId, Index, NodeId, SessionId};
 use super::Law;
 use super::clients::Client;
 use super::history::{Checked, History};
+use crate::kernel::coverage::{Counts, hit};
 
 /// The cluster name and the group number of all incarnations.
 pub(super) const CLUSTER: &str = "incarnations";
@@ -29,7 +30,7 @@ pub(super) struct World {
     pub(super) watched_by: Option<Law>,
     /// The first violation.
     pub(super) violation: Option<(Law, String)>,
-    pub(super) counts: BTreeMap<&'static str, u64>,
+    pub(super) counts: Counts,
 }
 
 /// How a host starts its replica.
@@ -70,7 +71,7 @@ impl World {
     }
 
     pub(super) fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+        hit(&mut self.counts, what);
     }
 
     /// Records the result of a check of this node.

@@ -2,7 +2,8 @@
 
 use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 
-use crate::cluster::{Image, Writes};
+use crate::kernel::disk::Writes;
+use crate::kernel::image::Image;
 
 /// A disk that loses writes in a crash unless they were completed. Unlike the simulator's [`Disk`](crate::simulator::Disk) it holds
 /// a log only, and shows the pending writes, too: an engine alone has no cache to send entries from.

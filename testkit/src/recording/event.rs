@@ -1,8 +1,7 @@
 //! [`Event`]: one thing that happened to one node, between two, or to the network.
 
 use consensus_api::{EngineStatus, NodeId, Time};
-
-use super::json::Object;
+use serde::Serialize;
 
 /// One thing that happened.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -104,16 +103,38 @@ impl Kind {
     }
 }
 
-impl Event {
-    /// The event in the [format](super) of recordings.
-    pub(super) fn line(&self) -> String {
-        let object = Object::default().number("at", Some(self.at)).text("kind", self.kind.as_str());
-        let object = object.number("node", self.node).number("peer", self.peer).number("id", self.id);
-        let object = object.text("role", self.role.unwrap_or_default());
-        let object = object.text("term", self.term.as_deref().unwrap_or_default());
-        object.number("first", self.first).number("last", self.last).text("text", &self.text).end()
-    }
+/// An [`Event`] in the [format](super) of recordings.
+#[derive(Serialize)]
+pub(super) struct EventLine<'a> {
+    at: u64,
+    kind: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    peer: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<u64>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    role: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    term: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last: Option<u64>,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    text: &'a str,
+}
 
+impl<'a> From<&'a Event> for EventLine<'a> {
+    fn from(event: &'a Event) -> Self {
+        let Event { at, node, peer, id, first, last, .. } = *event;
+        let (role, term) = (event.role.unwrap_or_default(), event.term.as_deref().unwrap_or_default());
+        Self { at, kind: event.kind.as_str(), node, peer, id, role, term, first, last, text: &event.text }
+    }
+}
+
+impl Event {
     /// An event at this many microseconds.
     pub const fn new(at: u64, kind: Kind) -> Self {
         Self {
@@ -132,6 +153,10 @@ impl Event {
 
     pub(crate) const fn when(now: Time, kind: Kind) -> Self {
         Self::new(now.0 / 1000, kind)
+    }
+
+    pub(crate) fn on_optional(self, node: Option<NodeId>) -> Self {
+        Self { node: node.map(|node| node.0), ..self }
     }
 
     /// On this node.

@@ -17,12 +17,13 @@
 //! Fields that say nothing are absent. Readers ignore fields and kinds that they do not know.
 
 mod event;
-mod json;
 mod page;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use json::Object;
+use serde::Serialize;
+
+use event::EventLine;
 
 pub use event::{Event, Kind};
 
@@ -109,15 +110,20 @@ impl Recording {
 
     /// The recording in its [format](self).
     pub fn lines(&self) -> String {
-        let header = Object::default().number("format", Some(FORMAT)).text("title", &self.title);
-        let header = header.text("command", &self.command).number("began", self.began);
-        let header = header.numbers("nodes", &self.nodes).number("left_out", Some(self.left_out));
-        let mut lines = header.number("from", self.events.front().map(|event| event.at)).end();
+        let mut lines = json_line(&Header {
+            format: FORMAT,
+            title: &self.title,
+            command: &self.command,
+            began: self.began,
+            nodes: &self.nodes,
+            left_out: self.left_out,
+            from: self.events.front().map(|event| event.at),
+        });
         let mut standings: Vec<&Event> = self.standings.values().collect();
         standings.sort_by_key(|event| event.at);
         for event in standings.into_iter().chain(&self.events) {
             lines.push('\n');
-            lines.push_str(&event.line());
+            lines.push_str(&json_line(&EventLine::from(event)));
         }
         lines
     }
@@ -126,6 +132,27 @@ impl Recording {
     pub fn page(&self) -> String {
         page::of(&self.lines())
     }
+}
+
+/// The first line of a recording.
+#[derive(Serialize)]
+struct Header<'a> {
+    format: u64,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    title: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    command: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    began: Option<u64>,
+    nodes: &'a BTreeSet<u64>,
+    left_out: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<u64>,
+}
+
+/// Returns `value` as one line of JSON. `<` is escaped, so that recorded text cannot close the HTML element that embeds the line.
+fn json_line(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("numbers and strings always serialize").replace('<', "\\u003c")
 }
 
 #[cfg(test)]

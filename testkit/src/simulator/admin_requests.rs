@@ -8,6 +8,8 @@ use node::AdminRequest;
 use super::run::Checked;
 use super::{Happening, Simulation, position};
 use crate::cluster::Asked;
+use crate::kernel::delay::Resolution;
+use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
 impl<E: Engine> Simulation<E> {
@@ -20,8 +22,9 @@ impl<E: Engine> Simulation<E> {
     fn plan_admin_request(&mut self, transfer: bool) {
         let mean_ms = if transfer { self.faults.transfer_every_ms } else { self.faults.change_every_ms };
         if mean_ms > 0 {
-            let wait = Duration::from_micros(self.chances.operator.between(1, 2 * mean_ms * 1000));
-            self.at(self.now + wait, Happening::Administer { transfer });
+            let wait =
+                draw_interval(&mut self.chances.operator, Duration::from_millis(mean_ms), Resolution::Micros);
+            self.queue.schedule_in(wait, Happening::Administer { transfer });
         }
     }
 
@@ -43,7 +46,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Sends a request to a node, if it runs.
     pub(super) fn ask_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let of_leader = matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
         let member = &mut self.members[at];
         let (local, of) = (member.local(now), (member.id, member.incarnation));
@@ -55,7 +58,7 @@ impl<E: Engine> Simulation<E> {
         let generation = running.standing.generation;
         running.replica.administer(local, admin_request.clone(), ticket);
         let what = || format!("an operator asks node {}: {admin_request:?}", of.0);
-        self.journal.tell(now, Kind::Request, of.0, what);
+        self.journal.log(now, Kind::Request, of.0, what);
         let asked = Asked { of, generation, admin_request, of_leader, leaving, end: None };
         self.admin_requests.asked.insert(ticket, asked);
         self.settle(at)
@@ -92,7 +95,7 @@ impl<E: Engine> Simulation<E> {
 
     /// An admin request has its outcome.
     pub(super) fn administered(&mut self, ticket: u64, result: Result<(), Error>) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let Some(asked) = self.admin_requests.asked.get_mut(&ticket) else { return Ok(()) };
         let mark = match (&result, &asked.admin_request) {
             (Err(error), _) if error.may_have_happened() => "admin requests of unknown outcome",
@@ -107,7 +110,7 @@ impl<E: Engine> Simulation<E> {
             (Ok(()), AdminRequest::Transfer { .. }) => "leadership handed over",
         };
         let what = || format!("an operator's admin request ends: {:?}: {result:?}", asked.admin_request);
-        self.journal.tell(now, Kind::Answer, asked.of.0, what);
+        self.journal.log(now, Kind::Answer, asked.of.0, what);
         if result.is_ok() {
             self.checkers.done(asked)?;
         }

@@ -20,12 +20,12 @@ impl<E: Engine> Simulation<E> {
     /// A client sends a request to a node, and will send another later.
     pub(super) fn ask(&mut self, client: u64) -> Checked {
         if self.is_calm() && self.history.open() > 0 {
-            let soon = self.now + Duration::from_millis(50);
+            let soon = self.queue.now() + Duration::from_millis(50);
             self.at(soon, Happening::Ask { client });
             return Ok(());
         }
         let wait = self.chances.client.between(100, 200_000);
-        self.at(self.now + Duration::from_micros(wait), Happening::Ask { client });
+        self.queue.schedule_in(Duration::from_micros(wait), Happening::Ask { client });
         let write = !self.chances.client.one_in(3);
         let count = if self.chances.client.one_in(4) { PIPELINE } else { 1 };
         self.request(write, count)
@@ -33,7 +33,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Hands some requests to some node.
     pub(super) fn request(&mut self, write: bool, count: u64) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let at = self.chances.client.below(self.members.len() as u64) as usize;
         let padding = self.chances.client.below(300) as usize;
         let gives_up = self.chances.client.one_in(10).then(|| self.chances.client.between(1_000, 500_000));
@@ -73,16 +73,16 @@ impl<E: Engine> Simulation<E> {
     /// A client does not wait any longer.
     pub(super) fn give_up(&mut self, op: OpId) {
         if self.history.is_open(op) {
-            self.history.end(op, self.now, Outcome::Unknown);
+            self.history.end(op, self.queue.now(), Outcome::Unknown);
             self.count("requests given up");
         }
     }
 
     /// A request ended without its answer.
     pub(super) fn failed(&mut self, op: OpId, error: &Error, write: bool) {
-        self.history.fail(op, self.now, error);
+        self.history.fail(op, self.queue.now(), error);
         self.count(if error.may_have_happened() { "outcomes unknown" } else { "requests refused" });
-        let now = self.now;
+        let now = self.queue.now();
         self.journal.line(now, || format!("request {op} ends: {error}"));
         let asked = self.history.asked(op).unwrap_or_default();
         self.journal.answers(now, asked, op, || error.to_string());

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use consensus_api::Capabilities;
 
+use crate::kernel::coverage::missing;
+
 /// Happens on every engine and every disk.
 const ALWAYS: [&str; 35] = [
     "writes answered",
@@ -89,10 +91,14 @@ pub fn absent(
     engine: Capabilities,
     on_media: bool,
 ) -> Vec<&'static str> {
-    let led = WITH_LEADERS.iter().filter(|_| engine.leader);
-    let changed = WITH_CHANGES.iter().filter(|_| engine.membership_change);
-    let handed = WITH_TRANSFERS.iter().filter(|_| engine.leadership_transfer);
-    let expected =
-        ALWAYS.iter().chain(led).chain(changed).chain(handed).chain(ON_MEDIA.iter().filter(|_| on_media));
-    expected.filter(|mark| counts.get(*mark).is_none_or(|count| *count == 0)).copied().collect()
+    missing(
+        counts,
+        &[
+            (true, &ALWAYS),
+            (engine.leader, &WITH_LEADERS),
+            (engine.membership_change, &WITH_CHANGES),
+            (engine.leadership_transfer, &WITH_TRANSFERS),
+            (on_media, &ON_MEDIA),
+        ],
+    )
 }

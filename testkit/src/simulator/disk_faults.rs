@@ -79,7 +79,7 @@ impl<E: Engine> Simulation<E> {
         if changes && !self.members[at].disk.is_substitute {
             let node = self.members[at].id;
             let wait = Duration::from_micros(chance.between(50_000, 2_000_000));
-            self.at(self.now + wait, Happening::Readmit { node });
+            self.queue.schedule_in(wait, Happening::Readmit { node });
         }
     }
 
@@ -100,7 +100,7 @@ impl<E: Engine> Simulation<E> {
             self.count("wiped members added again");
             return Ok(());
         }
-        self.at(self.now + wait, Happening::Readmit { node });
+        self.queue.schedule_in(wait, Happening::Readmit { node });
         if let Next::Ask(admin_request) = next { self.ask_admin_request(at, admin_request) } else { Ok(()) }
     }
 }

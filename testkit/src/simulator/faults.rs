@@ -1,8 +1,13 @@
 //! [`Faults`]: the faults of one run, drawn from its seed, so that some runs have few and others many.
 
+use std::time::Duration;
+
 use consensus_api::Capabilities;
 
 use crate::Random;
+use crate::kernel::delay::Resolution;
+use crate::kernel::disk::DiskLatency;
+use crate::kernel::network::{FrameOrder, LinkModel};
 
 /// What may go wrong. Odds are "one in so many", times between events are means; 0 means never.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,6 +105,26 @@ pub struct NetworkFaults {
     pub nonsense_every_ms: u64,
     /// The time between connections of unknown nodes, in milliseconds: nodes that are no members, and nodes of other clusters.
     pub stranger_every_ms: u64,
+}
+
+impl NetworkFaults {
+    pub(super) const fn link_model(&self) -> LinkModel {
+        LinkModel {
+            order: FrameOrder::Unordered,
+            delay: Duration::from_micros(self.delay_min_us)..=Duration::from_micros(self.delay_max_us),
+            loss_one_in: self.loss_one_in,
+            duplicate_one_in: self.duplicate_one_in,
+            late_one_in: self.spike_one_in,
+            late_max: Duration::from_micros(self.spike_max_us),
+            in_flight_max: self.queue_frames_max,
+        }
+    }
+
+    /// Returns the model of the recovery phase: the same delays, and no faults.
+    pub(super) const fn reliable_link_model(&self) -> LinkModel {
+        Self { loss_one_in: 0, duplicate_one_in: 0, spike_one_in: 0, queue_frames_max: 0, ..*self }
+            .link_model()
+    }
 }
 
 /// As far as a wall clock jumps.
@@ -239,6 +264,15 @@ impl Faults {
             retire_one_in: 0,
             keep_bytes_max: 0,
             skip: 0,
+        }
+    }
+
+    pub(super) const fn disk_latency(&self) -> DiskLatency {
+        DiskLatency {
+            resolution: Resolution::Micros,
+            normal: Duration::from_micros(self.write_min_us)..=Duration::from_micros(self.write_max_us),
+            stall_one_in: self.stall_one_in,
+            stall_max: Duration::from_micros(self.stall_max_us),
         }
     }
 

@@ -1,64 +1,11 @@
-//! [`Journal`]: the log of a run, in lines for people, or as a [`Recording`]. Kept only on request.
+//! Journal entries for the events of a replica: role changes, commits, writes, snapshots and responses.
 
-use std::collections::VecDeque;
+use consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
 
-use consensus_api::{Batch, EngineStatus, Frame, Index, Message, NodeId, Op, Time, WriteSeq};
-
-use super::Violation;
-use crate::recording::{Event, Kind, Recording};
-
-/// The last lines of a run, and its events.
-#[derive(Debug, Default)]
-pub(super) struct Journal {
-    lines: VecDeque<String>,
-    /// How many to keep; none by default.
-    lines_max: usize,
-    recording: Option<Recording>,
-    /// Whom the step concerns that is being carried out.
-    pub(super) concerns: Option<NodeId>,
-}
+use crate::kernel::journal::Journal;
+use crate::recording::{Event, Kind};
 
 impl Journal {
-    pub(super) fn keep(&mut self, lines_max: usize, recording: Option<Recording>) {
-        (self.lines_max, self.recording) = (lines_max, recording);
-    }
-
-    /// Something for both: the lines, and the recording.
-    pub(super) fn tell(
-        &mut self,
-        now: Time,
-        kind: Kind,
-        node: impl Into<Option<NodeId>>,
-        what: impl FnOnce() -> String,
-    ) {
-        if self.lines_max == 0 && self.recording.is_none() {
-            return;
-        }
-        let what = what();
-        self.line(now, || what.clone());
-        let event = Event { node: node.into().map(|node| node.0), ..Event::when(now, kind) };
-        self.record(|| event.saying(what));
-    }
-
-    /// A line for a human reader.
-    pub(super) fn line(&mut self, now: Time, what: impl FnOnce() -> String) {
-        if self.lines_max == 0 {
-            return;
-        }
-        if self.lines.len() == self.lines_max {
-            self.lines.pop_front();
-        }
-        let micros = now.0 / 1000;
-        self.lines.push_back(format!("{:>6}.{:06} s  {}", micros / 1_000_000, micros % 1_000_000, what()));
-    }
-
-    /// An event for the recording.
-    pub(super) fn record(&mut self, event: impl FnOnce() -> Event) {
-        if let Some(recording) = &mut self.recording {
-            recording.push(event());
-        }
-    }
-
     /// Logs changes of a node's role and positions.
     pub(super) fn moved(&mut self, now: Time, node: NodeId, before: EngineStatus, after: EngineStatus) {
         let (role, generation, last) = (after.role.as_str(), after.generation, after.last);
@@ -95,29 +42,6 @@ impl Journal {
         self.record(|| Event::when(now, Kind::Snapshot).on(node).about(upto.0, upto.0).saying(what));
     }
 
-    /// A message leaves, under this number.
-    pub(super) fn sends<M: Message>(
-        &mut self,
-        now: Time,
-        ends: (NodeId, NodeId),
-        number: u64,
-        frame: &Frame,
-    ) {
-        self.record(|| {
-            let (text, entries) = node::describe::<M>(frame.clone());
-            let event = Event::when(now, Kind::Send).on(ends.0).with(ends.1).numbered(number).saying(text);
-            match entries {
-                Some(entries) => event.about(entries.start().0, entries.end().0),
-                None => event,
-            }
-        });
-    }
-
-    /// A message is lost.
-    pub(super) fn drops(&mut self, now: Time, ends: (NodeId, NodeId), number: u64, why: &str) {
-        self.record(|| Event::when(now, Kind::Drop).on(ends.0).with(ends.1).numbered(number).saying(why));
-    }
-
     /// A node begins to write this to its log.
     pub(super) fn writes(&mut self, now: Time, node: NodeId, seq: WriteSeq, batch: &Batch) {
         self.record(|| {
@@ -142,15 +66,5 @@ impl Journal {
             }
             event.saying(words.join("; "))
         });
-    }
-
-    /// A rule is broken.
-    pub(super) fn breaks(&mut self, now: Time, violation: &Violation) {
-        let event = Event { node: self.concerns.map(|node| node.0), ..Event::when(now, Kind::Violation) };
-        self.record(|| event.saying(format!("{}: {}", violation.property, violation.what)));
-    }
-
-    pub(super) fn into_parts(self) -> (Vec<String>, Option<Recording>) {
-        (self.lines.into(), self.recording)
     }
 }

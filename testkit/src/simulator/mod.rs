@@ -18,7 +18,6 @@ mod faults;
 mod frames;
 mod initial_state;
 mod journal;
-mod network;
 mod nodes;
 mod retirements;
 mod run;
@@ -32,22 +31,28 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Engine, Index, Membership, NodeId, SnapshotMark, Time};
-use node::{ChunkRead, ChunkWrite, CompactionPolicy, Load, Options, SnapshotSource};
+use node::{ChunkRead, ChunkWrite, Load, NodeConfig, SnapshotSource};
 
 pub use crate::cluster::{
     AdminRequests, Asked, Disk, DiskFault, History, Image, KEYS, Ledger, Medium, Member, Numbered,
     NumberedRequest, Operation, OperationKind, OperationResult, Violation,
 };
+pub use crate::kernel::network::{Network, NetworkCounts};
 pub use coverage::absent;
 pub use faults::{Faults, KINDS as FAULT_KINDS, NetworkFaults};
-pub use network::{Network, NetworkCounts};
 pub use run::{Run, run};
 pub use shrink::{Shrunk, shrink};
 pub use workload::{RunningNode, Turn, Workload};
 
 use crate::Random;
 use crate::checkers::Checkers;
-use journal::Journal;
+use crate::cluster::ClockError;
+use crate::kernel::coverage::hit;
+use crate::kernel::disk::DiskLatency;
+use crate::kernel::journal::Journal;
+use crate::kernel::network::Packet;
+use crate::kernel::queue::EventQueue;
+use crate::kernel::schedule::FaultSchedule;
 
 /// The parameters of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,12 +104,9 @@ pub struct Report {
 pub struct Simulation<E: Engine> {
     plan: Plan,
     faults: Faults,
-    now: Time,
-    calm_since: Option<Time>,
-    queue: BTreeMap<(Time, u64), Happening>,
-    queued: u64,
-    /// Counts fault events.
-    struck: u64,
+    queue: EventQueue<Happening>,
+    schedule: FaultSchedule,
+    disk_latency: DiskLatency,
     members: Vec<Member<E>>,
     network: Network,
     history: History,
@@ -116,6 +118,8 @@ pub struct Simulation<E: Engine> {
     committed: Index,
     chances: Chances,
     journal: Journal,
+    /// The node that handles the current event. A violation is recorded on this node.
+    current_node: Option<NodeId>,
     report: Report,
 }
 
@@ -134,10 +138,28 @@ struct Chances {
     news: Random,
 }
 
+impl Chances {
+    /// Derives all streams from the run's seed. Regression seeds depend on the names of the streams.
+    fn new(root: &Random) -> Self {
+        Self {
+            disk: root.stream("disk", 0),
+            apply: root.stream("apply", 0),
+            crash: root.stream("crash", 0),
+            step: root.stream("step", 0),
+            client: root.stream("client", 0),
+            session: root.stream("session", 0),
+            level: root.stream("level", 0),
+            operator: root.stream("operator", 0),
+            retirement: root.stream("retirement", 0),
+            news: root.stream("news", 0),
+        }
+    }
+}
+
 /// What is about to happen.
 #[derive(Debug)]
 enum Happening {
-    Frame(frames::Travelling),
+    Frame(Packet),
     Reconnect { a: NodeId, b: NodeId },
     To { node: NodeId, incarnation: u64, what: Own },
     Ask { client: u64 },
@@ -152,6 +174,12 @@ enum Happening {
     Restart { node: NodeId },
     Heal,
     Strike(strikes::Strike),
+}
+
+impl From<Packet> for Happening {
+    fn from(packet: Packet) -> Self {
+        Self::Frame(packet)
+    }
 }
 
 /// What happens to one incarnation of a node.
@@ -184,48 +212,40 @@ impl<E: Engine> Simulation<E> {
         let ids: Vec<NodeId> = (1..=nodes + spares).map(NodeId).collect();
         let initial_members = Membership::of_voters((1..=nodes).map(NodeId)).expect("a few members");
         let members = ids.iter().map(|id| {
-            let skew = setup.between(0, faults.wall_skew_max_ms).cast_signed();
-            let clocks = (skew, setup.between(0, faults.drift_max_permille));
-            let mut options = options_of(&faults, &mut setup);
+            let clock_error = ClockError {
+                wall_offset_ms: setup.between(0, faults.wall_skew_max_ms).cast_signed(),
+                drift_permille: setup.between(0, faults.drift_max_permille),
+            };
+            let mut config = draw_config(&faults, &mut setup);
             if random.stream("relay", id.0).one_in(faults.relay_one_in) {
-                options.snapshot_source = SnapshotSource::Follower;
+                config.snapshot_source = SnapshotSource::Follower;
             }
             let disk = disks(*id, random.stream("medium", id.0).next());
             // A node that waits to be added gets no members.
             let given =
                 if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
-            Member::new(*id, given, (options, engine(*id)), clocks, disk, random.stream("member", id.0))
+            Member::new(*id, given, config, engine(*id), clock_error, disk, random.stream("member", id.0))
         });
+        let mut network = Network::new(faults.network.link_model(), random.stream("network", 0));
+        network.draw_slow_links(&ids, faults.network.slow_one_in);
         let mut simulation = Self {
             members: members.collect(),
-            network: Network::new(faults.network, random.stream("network", 0), &ids),
+            network,
             history: History::default(),
             numbered: Numbered::default(),
             admin_requests: AdminRequests::default(),
             workload: None,
             checkers: Checkers::new(initial_members.clone(), ids.len(), watch),
             committed: Index::ZERO,
-            chances: Chances {
-                disk: random.stream("disk", 0),
-                apply: random.stream("apply", 0),
-                crash: random.stream("crash", 0),
-                step: random.stream("step", 0),
-                client: random.stream("client", 0),
-                session: random.stream("session", 0),
-                level: random.stream("level", 0),
-                operator: random.stream("operator", 0),
-                retirement: random.stream("retirement", 0),
-                news: random.stream("news", 0),
-            },
+            chances: Chances::new(&random),
             journal: Journal::default(),
             report: Report::default(),
             plan: *plan,
             faults,
-            now: Time::ZERO,
-            calm_since: None,
-            queue: BTreeMap::new(),
-            queued: 0,
-            struck: 0,
+            queue: EventQueue::default(),
+            schedule: FaultSchedule::skipping(faults.skip),
+            disk_latency: faults.disk_latency(),
+            current_node: None,
         };
         for node in ids {
             simulation.at(Time::ZERO, Happening::Restart { node });
@@ -248,16 +268,15 @@ impl<E: Engine> Simulation<E> {
 
     /// Whether faults have stopped.
     const fn is_calm(&self) -> bool {
-        self.calm_since.is_some()
+        self.schedule.stopped_at().is_some()
     }
 
     fn at(&mut self, time: Time, happening: Happening) {
-        self.queued += 1;
-        self.queue.insert((time.max(self.now), self.queued), happening);
+        self.queue.schedule_at(time.since(Time::ZERO), happening);
     }
 
     fn count(&mut self, what: &'static str) {
-        *self.report.counts.entry(what).or_default() += 1;
+        hit(&mut self.report.counts, what);
     }
 }
 
@@ -267,25 +286,20 @@ fn position(node: NodeId) -> usize {
 }
 
 /// A node's options: small budgets, so that limits are met.
-fn options_of(faults: &Faults, random: &mut Random) -> Options {
-    let mut sometimes = |small, large| if random.one_in(2) { small } else { large };
-    let mut options = Options {
-        cache_bytes_max: sometimes(4 << 10, 64 << 20),
-        entry_bytes_max: sometimes(256, 1 << 20),
-        apply_bytes_max: sometimes(2 << 10, 16 << 20),
-        apply_ahead_bytes_max: sometimes(0, 4 << 10),
-        compaction: CompactionPolicy {
-            snapshot_every_bytes: if faults.snapshot_every_entries == 0 { 0 } else { u64::MAX / 2 },
-            snapshot_every_entries: faults.snapshot_every_entries,
-            keep_bytes: sometimes(0, 4 << 10) as u64,
-            keep_bytes_max: faults.keep_bytes_max,
-        },
-        request_deadline: Duration::from_millis(sometimes(2_500, 5_000) as u64),
-        change_deadline: admin_requests::PATIENCE,
-        ..Options::default()
-    };
-    options.flow.frame_bytes_max = sometimes(512, 1 << 20);
-    options
+fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
+    let mut either = |small, large| if random.one_in(2) { small } else { large };
+    NodeConfig::default()
+        .cache_bytes_max(either(4 << 10, 64 << 20))
+        .entry_bytes_max(either(256, 1 << 20))
+        .apply_bytes_max(either(2 << 10, 16 << 20))
+        .apply_ahead_bytes_max(either(0, 4 << 10))
+        .snapshot_every_bytes(if faults.snapshot_every_entries == 0 { 0 } else { u64::MAX / 2 })
+        .snapshot_every_entries(faults.snapshot_every_entries)
+        .keep_bytes(either(0, 4 << 10) as u64)
+        .keep_bytes_max(faults.keep_bytes_max)
+        .request_timeout(Duration::from_millis(either(2_500, 5_000) as u64))
+        .membership_timeout(admin_requests::PATIENCE)
+        .inflight_frame_bytes_max(either(512, 1 << 20))
 }
 
 /// A digest of one more thing.

@@ -8,6 +8,7 @@ use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs
 use super::run::Checked;
 use super::{Happening, Own, Simulation, Violation, position};
 use crate::cluster::{IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, essence, parts};
+use crate::kernel::coverage::hit;
 use crate::recording::{Event, Kind};
 
 /// How long a log waits before it looks whether there is room again.
@@ -15,7 +16,7 @@ const FULL_FOR: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Simulation<E> {
     pub(super) fn own(&mut self, node: NodeId, incarnation: u64, what: Own) -> Checked {
-        let (now, at) = (self.now, position(node));
+        let (now, at) = (self.queue.now(), position(node));
         let member = &mut self.members[at];
         if member.incarnation != incarnation {
             return Ok(());
@@ -89,7 +90,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn write_chunk(&mut self, at: usize, ChunkWrite { from, chunk, .. }: ChunkWrite) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
         let Some(running) = &mut member.running else { return Ok(()) };
@@ -124,7 +125,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Carries out the next piece of work for the state machine.
     fn apply(&mut self, at: usize) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
         let Some(running) = &mut member.running else { return Ok(()) };
@@ -205,7 +206,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn read(&mut self, at: usize, ops: Vec<OpId>) {
-        let now = self.now;
+        let now = self.queue.now();
         let Some(running) = &mut self.members[at].running else { return };
         let (ledger, engine) = (running.applier.machine(), running.replica.engine());
         let node = running.replica.identity().node;
@@ -215,14 +216,14 @@ impl<E: Engine> Simulation<E> {
             let value = ledger.latest.get(&(op % KEYS)).copied();
             let mark = self.history.read_answered(op, now, seen, value, alone);
             self.journal.answers(now, node, op, || format!("read {value:?}, after {seen} commands"));
-            *self.report.counts.entry(mark).or_default() += 1;
+            hit(&mut self.report.counts, mark);
         }
         ops.into_iter().for_each(|op| self.answer_workload(op));
     }
 
     /// Advances a replica, checks it, and carries out its outputs.
     pub(super) fn settle(&mut self, at: usize) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let member = &mut self.members[at];
         let (id, local, wall) = (member.id, member.local(now), member.wall(now));
         let Some(running) = &mut member.running else { return Ok(()) };
@@ -238,7 +239,7 @@ impl<E: Engine> Simulation<E> {
         let hears = |it: &Running<E>| it.replica.refused_stores().iter().any(|refusal| refusal.node == id);
         if member.wiped && !member.refused && hears(running) {
             member.refused = true;
-            *self.report.counts.entry("wiped disks refused").or_default() += 1;
+            hit(&mut self.report.counts, "wiped disks refused");
         }
         if !member.disk.votes_again && member.votes_again() {
             member.disk.votes_again = true;
@@ -247,7 +248,7 @@ impl<E: Engine> Simulation<E> {
         self.note_standing(at, before, standing);
         self.checkers.stepped(now, &self.members, at, before, &mut self.report.checks)?;
         let odds = if self.is_calm() { 0 } else { self.faults.crash_in_step_one_in };
-        if self.chances.step.one_in(odds) && self.strikes() {
+        if self.chances.step.one_in(odds) && self.schedule.admit() {
             return self.crash_in_step(at, out);
         }
         self.carry_out(at, out)?;
@@ -262,7 +263,7 @@ impl<E: Engine> Simulation<E> {
 
     fn note_standing(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
         let node = self.members[at].id;
-        self.journal.moved(self.now, node, before, after);
+        self.journal.moved(self.queue.now(), node, before, after);
         self.committed = self.committed.max(after.commit);
         match (before.role, after.role) {
             (Role::Leader, Role::Leader) => {}
@@ -294,7 +295,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn carry_out(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         // Clients with a session retry anyway.
         for (op, error) in out.failed.drain(..).filter(|(op, _)| op & IN_SESSION == 0) {
             self.failed(op, &error, true);
@@ -365,23 +366,18 @@ impl<E: Engine> Simulation<E> {
         let Some(running) = &mut member.running else { return };
         if wake < running.wake_at {
             running.wake_at = wake;
-            let wait = wake.since(self.now).max(Duration::from_micros(1));
+            let wait = wake.since(self.queue.now()).max(Duration::from_micros(1));
             self.to(at, wait, Own::Wake);
         }
     }
 
     fn to(&mut self, at: usize, wait: Duration, what: Own) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
-        self.at(self.now + wait, Happening::To { node, incarnation, what });
+        self.queue.schedule_in(wait, Happening::To { node, incarnation, what });
     }
 
     fn write_time(&mut self) -> Duration {
-        let chance = &mut self.chances.disk;
-        let mut micros = chance.between(self.faults.write_min_us, self.faults.write_max_us);
-        if self.calm_since.is_none() && chance.one_in(self.faults.stall_one_in) {
-            micros += chance.below(self.faults.stall_max_us);
-        }
-        Duration::from_micros(micros)
+        self.disk_latency.draw(&mut self.chances.disk)
     }
 }
 

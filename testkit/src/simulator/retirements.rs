@@ -14,7 +14,7 @@ impl<E: Engine> Simulation<E> {
             let wait =
                 if chance.one_in(2) { Duration::ZERO } else { Duration::from_micros(chance.below(500_000)) };
             if chance.one_in(self.faults.retire_one_in) {
-                self.at(self.now + wait, Happening::Retire { node, ticket });
+                self.queue.schedule_in(wait, Happening::Retire { node, ticket });
             }
         }
     }
@@ -24,7 +24,12 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
         let at = position(node);
         let wanted = self.admin_requests.may_bring_back(node, ticket) || self.is_member_again(node);
-        if self.is_calm() || self.members[at].lost || wanted || !self.is_bootstrapped() || !self.strikes() {
+        if self.is_calm()
+            || self.members[at].lost
+            || wanted
+            || !self.is_bootstrapped()
+            || !self.schedule.admit()
+        {
             return;
         }
         let member = &mut self.members[at];

@@ -8,6 +8,7 @@ use consensus_api::{Engine, NodeId, Role, Time};
 use super::{Happening, Plan, Report, Simulation, Violation, Workload, mix, position};
 use crate::checkers::Watch;
 use crate::cluster::{Disk, Medium};
+use crate::kernel::journal::Journal;
 use crate::recording::{Kind, Recording};
 
 pub(crate) type Checked = Result<(), Violation>;
@@ -107,7 +108,10 @@ impl Run {
         mut engine: impl FnMut(NodeId) -> E::Options,
     ) -> Result<Report, Failed> {
         let mut simulation = Simulation::<E>::new(&self.plan, &mut self.disks, &mut engine, self.watch);
-        simulation.journal.keep(self.lines_max, self.recorded.take());
+        simulation.journal = Journal::new(self.lines_max, false);
+        if let Some(recording) = self.recorded.take() {
+            simulation.journal.start_recording(recording, node::describe::<E::Message>);
+        }
         match self.workload.take() {
             Some(workload) => simulation.serve(workload),
             None => simulation.draw_initial_state(),
@@ -120,16 +124,18 @@ impl Run {
             let what = text.unwrap_or_else(|| "a panic without a message".to_owned());
             Err(Violation { property: "an assertion", what })
         });
-        if let Err(violation) = &ended {
-            simulation.journal.breaks(simulation.now, violation);
+        if let Err(Violation { property, what }) = &ended {
+            let (now, node) = (simulation.queue.now(), simulation.current_node);
+            simulation.journal.violation(now, node, || format!("{property}: {what}"));
         }
         let mut report = std::mem::take(&mut simulation.report);
-        report.simulated = simulation.now.since(Time::ZERO);
+        report.simulated = simulation.queue.elapsed();
         report.network = simulation.network.counts;
         for (what, count) in simulation.workload.iter().flat_map(|workload| workload.counts()) {
             *report.counts.entry(what).or_default() += count;
         }
-        (self.told, self.recorded) = std::mem::take(&mut simulation.journal).into_parts();
+        self.told = simulation.journal.last_lines(usize::MAX).cloned().collect();
+        self.recorded = simulation.journal.take_recording();
         ended.map(|()| report.clone()).map_err(|violation| Box::new((violation, report)))
     }
 }
@@ -148,17 +154,17 @@ impl<E: Engine> Simulation<E> {
             self.step()?;
         }
         self.be_calm()?;
-        let (asks_until, until) = (self.now + CALM_ASKS, self.now + CALM_MAX);
-        while self.now < asks_until {
+        let (asks_until, until) = (self.queue.now() + CALM_ASKS, self.queue.now() + CALM_MAX);
+        while self.queue.now() < asks_until {
             self.step()?;
             self.check_leader()?;
         }
         let asks = |happening: &Happening| {
             matches!(happening, Happening::Ask { .. } | Happening::AskInSession { .. })
         };
-        self.queue.retain(|_, happening| !asks(happening));
+        self.queue.retain(|happening| !asks(happening));
         self.close_workload();
-        while self.now < until && (self.outstanding().is_some() || !self.is_alike()) {
+        while self.queue.now() < until && (self.outstanding().is_some() || !self.is_alike()) {
             self.step()?;
             self.check_leader()?;
         }
@@ -166,26 +172,25 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn step(&mut self) -> Checked {
-        let Some(((time, _), happening)) = self.queue.pop_first() else {
+        let Some((_, happening)) = self.queue.pop() else {
             let what = "the queue is empty".to_owned();
             return Err(Violation { property: "something always happens", what });
         };
-        self.now = time;
         self.report.steps += 1;
         if self.report.steps > self.plan.steps + CALM_STEPS_MAX {
             let what = format!("{CALM_STEPS_MAX} events since faults stopped");
             return Err(Violation { property: "events do not multiply without end", what });
         }
-        self.report.trace = mix(self.report.trace, time.0);
-        self.journal.concerns = match &happening {
-            Happening::Frame(travelling) => Some(travelling.to),
+        self.report.trace = mix(self.report.trace, self.queue.now().0);
+        self.current_node = match &happening {
+            Happening::Frame(packet) => Some(packet.to),
             Happening::To { node, .. } | Happening::Restart { node } => Some(*node),
             _ => None,
         };
         match happening {
-            Happening::Frame(travelling) => match self.frozen(travelling.to) {
-                Some(until) => self.at(until, Happening::Frame(travelling)),
-                None => self.frame_arrives(travelling)?,
+            Happening::Frame(packet) => match self.frozen(packet.to) {
+                Some(until) => self.at(until, Happening::Frame(packet)),
+                None => self.deliver(packet)?,
             },
             Happening::To { node, incarnation, what } => match self.frozen(node) {
                 Some(until) => self.at(until, Happening::To { node, incarnation, what }),
@@ -203,7 +208,7 @@ impl<E: Engine> Simulation<E> {
             Happening::Restart { node } => self.restart(node)?,
             Happening::Heal => {
                 self.network.heal();
-                self.journal.tell(self.now, Kind::Heal, None, || "the network is whole".to_owned());
+                self.journal.log(self.queue.now(), Kind::Heal, None, || "the network is whole".to_owned());
             }
             Happening::Reconnect { a, b } => self.reconnect(a, b)?,
             Happening::Strike(strike) => self.strike(strike)?,
@@ -214,26 +219,27 @@ impl<E: Engine> Simulation<E> {
     /// Until when a node is frozen, if it is.
     fn frozen(&self, node: NodeId) -> Option<Time> {
         let until = self.members[position(node)].paused_until;
-        (until > self.now).then_some(until)
+        (until > self.queue.now()).then_some(until)
     }
 
     /// Once faults have stopped there is soon a leader, if the engine has leaders.
     fn check_leader(&mut self) -> Checked {
         let Some(since) =
-            self.calm_since.filter(|_| E::CAPABILITIES.leader && self.report.led_after.is_none())
+            self.schedule.stopped_at().filter(|_| E::CAPABILITIES.leader && self.report.led_after.is_none())
         else {
             return Ok(());
         };
+        let waited = self.queue.elapsed().saturating_sub(since);
         let leads = |member: &super::Member<E>| {
             member.engine().is_some_and(|engine| engine.standing().role == Role::Leader)
         };
         if self.members.iter().any(leads) {
-            self.report.led_after = Some(self.now.since(since));
+            self.report.led_after = Some(waited);
             return Ok(());
         }
-        let timeouts = self.members.iter().map(|member| member.options.timing.election_timeout_max);
+        let timeouts = self.members.iter().map(|member| member.config.election_timeout_max);
         let limit = timeouts.max().unwrap_or_default() * LEADER_TIMEOUTS;
-        if self.now.since(since) <= limit {
+        if waited <= limit {
             return Ok(());
         }
         let property = "there is a leader within ten election timeouts once faults stop";
@@ -270,7 +276,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn check_end(&mut self) -> Checked {
-        self.journal.concerns = None;
+        self.current_node = None;
         let violated = |property, what| Err(Violation { property, what });
         if self.history.open() > 0 {
             let open: Vec<_> =
@@ -295,6 +301,6 @@ impl<E: Engine> Simulation<E> {
             return violated("replicas converge once faults stop", format!("{standings:?}"));
         }
         let Self { history, numbered, admin_requests, members, .. } = self;
-        self.checkers.ended((history, numbered, admin_requests), members, &mut self.report.checks)
+        self.checkers.ended(history, numbered, admin_requests, members, &mut self.report.checks)
     }
 }

@@ -15,7 +15,7 @@ impl<E: Engine> Simulation<E> {
     /// A client with a session sends a new request, and will send another later.
     pub(super) fn ask_in_session(&mut self, client: u64) -> Checked {
         let wait = self.chances.session.between(10_000, 1_000_000);
-        self.at(self.now + Duration::from_micros(wait), Happening::AskInSession { client });
+        self.queue.schedule_in(Duration::from_micros(wait), Happening::AskInSession { client });
         match self.numbered.begin(client) {
             Some(ticket) => self.ask_for(ticket),
             None => Ok(()),
@@ -24,7 +24,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Sends a numbered command, for the first time or again.
     pub(super) fn ask_for(&mut self, ticket: u64) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let Some(request) = self.numbered.requests.get(&ticket).cloned() else { return Ok(()) };
         if request.ended || (request.answer.is_some() && !self.chances.session.one_in(3)) {
             return Ok(());

@@ -1,7 +1,8 @@
 //! [`shrink`]: makes a failing plan simpler as long as it fails in the same way.
 
 use super::faults::KINDS;
-use super::{Plan, Violation};
+use super::{Faults, Plan, Violation};
+use crate::kernel::shrink::Shrinker;
 
 /// A plan that still fails.
 #[derive(Clone, Debug)]
@@ -24,58 +25,29 @@ pub fn shrink(
     runs_max: u64,
     mut fails: impl FnMut(Plan) -> Option<Violation>,
 ) -> Shrunk {
-    let mut found = Shrunk { plan, violation, runs: 0, without: Vec::new() };
-    let mut attempt = |found: &mut Shrunk, plan: Plan| {
-        if found.runs >= runs_max || plan == found.plan {
-            return false;
-        }
-        found.runs += 1;
-        let same = fails(plan).filter(|violation| violation.property == found.violation.property);
-        same.map(|violation| (found.plan, found.violation) = (plan, violation)).is_some()
-    };
-    fewer_steps(&mut found, &mut attempt);
+    let property = violation.property;
+    let reproduce = |plan: &Plan| fails(*plan).filter(|violation| violation.property == property);
+    let mut shrinker = Shrinker::new(plan, violation, runs_max, reproduce);
+    let with_steps = |plan: &Plan, steps| Plan { steps, ..*plan };
+    shrinker.minimize(|plan| plan.steps, with_steps);
     for nodes in [1, 3].into_iter().filter(|nodes| *nodes < plan.nodes()) {
-        let plan = Plan { nodes: Some(nodes), ..found.plan };
-        if attempt(&mut found, plan) {
+        if shrinker.attempt(Plan { nodes: Some(nodes), ..shrinker.plan }) {
             break;
         }
     }
+    let mut without = Vec::new();
     for kind in KINDS {
-        let faults = found.plan.faults().without(kind);
-        let plan = Plan { faults: Some(faults), ..found.plan };
-        if faults != found.plan.faults() && attempt(&mut found, plan) {
-            found.without.push(kind);
+        let faults = shrinker.plan.faults().without(kind);
+        if faults != shrinker.plan.faults()
+            && shrinker.attempt(Plan { faults: Some(faults), ..shrinker.plan })
+        {
+            without.push(kind);
         }
     }
-    // Single events: halves of them first, then ever smaller groups.
-    let mut width = 32;
-    while width > 0 {
-        for from in (0..64).step_by(width) {
-            let mut faults = found.plan.faults();
-            let group = if width == 64 { u64::MAX } else { ((1 << width) - 1) << from };
-            if faults.skip & group != group {
-                faults.skip |= group;
-                let plan = Plan { faults: Some(faults), ..found.plan };
-                attempt(&mut found, plan);
-            }
-        }
-        width /= 2;
-    }
-    fewer_steps(&mut found, &mut attempt);
-    found
-}
-
-/// Halves the steps that can be done without, again and again.
-fn fewer_steps(found: &mut Shrunk, attempt: &mut impl FnMut(&mut Shrunk, Plan) -> bool) {
-    let (mut low, mut tries) = (0, 12);
-    while low + 1 < found.plan.steps && tries > 0 {
-        tries -= 1;
-        let steps = low + (found.plan.steps - low) / 2;
-        let plan = Plan { steps, ..found.plan };
-        if !attempt(found, plan) {
-            low = steps;
-        }
-    }
+    let with_skip = |plan: &Plan, skip| Plan { faults: Some(Faults { skip, ..plan.faults() }), ..*plan };
+    shrinker.skip_faults(|plan| plan.faults().skip, with_skip);
+    shrinker.minimize(|plan| plan.steps, with_steps);
+    Shrunk { plan: shrinker.plan, violation: shrinker.failure, runs: shrinker.runs, without }
 }
 
 #[cfg(test)]

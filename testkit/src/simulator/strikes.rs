@@ -4,11 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Engine, Frame, NodeId, StorageError, Time, Timing, TransportEvent};
+use consensus_api::{Engine, Frame, NodeId, StorageError, Time, TransportEvent};
 
 use super::run::Checked;
 use super::{Happening, Simulation, Violation, disk_faults, position};
 use crate::cluster::NoStart;
+use crate::kernel::delay::Resolution;
+use crate::kernel::partition;
+use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
 /// A fault.
@@ -68,17 +71,10 @@ impl<E: Engine> Simulation<E> {
             Strike::DiskWipe => self.faults.disk_wipe_every_ms,
         };
         if mean_ms > 0 {
-            let wait = Duration::from_micros(self.chances.crash.between(1, 2 * mean_ms * 1000));
-            self.at(self.now + wait, Happening::Strike(strike));
+            let wait =
+                draw_interval(&mut self.chances.crash, Duration::from_millis(mean_ms), Resolution::Micros);
+            self.queue.schedule_in(wait, Happening::Strike(strike));
         }
-    }
-
-    /// Whether the next fault event happens: each has a number, and those named in [`Faults::skip`](super::Faults::skip)
-    /// do not.
-    pub(super) fn strikes(&mut self) -> bool {
-        let number = self.struck;
-        self.struck += 1;
-        number >= 64 || self.faults.skip >> number & 1 == 0
     }
 
     pub(super) fn strike(&mut self, strike: Strike) -> Checked {
@@ -86,13 +82,9 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         }
         self.plan_strike(strike);
-        // The random numbers are drawn even if the fault is skipped, so that skipping one does not affect the others.
-        let mut chance = self.chances.crash.stream("strike", self.struck);
+        let Some(mut chance) = self.schedule.admit_with_stream(&self.chances.crash) else { return Ok(()) };
         let count = self.members.len() as u64;
         let (chosen, other) = (chance.below(count) as usize, chance.below(count) as usize);
-        if !self.strikes() {
-            return Ok(());
-        }
         match strike {
             Strike::Crash => {
                 let blackout = chance.one_in(self.faults.blackout_one_in);
@@ -107,28 +99,28 @@ impl<E: Engine> Simulation<E> {
             Strike::EarlyCrash => self.crash_early(chosen, &mut chance),
             Strike::Partition | Strike::Flap => {
                 let ids: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
-                let shape = self.network.partition(&ids, &mut chance);
+                let (shape, links) = partition::any_shape(&ids, &mut chance);
+                self.network.partition(&links);
                 self.count("partitions");
-                let cuts = || {
-                    self.network.cuts().map(|(from, to)| format!("{from}\u{2192}{to}")).collect::<Vec<_>>()
-                };
-                let what = || format!("the network falls apart: {shape}; cut are {}", cuts().join(", "));
-                self.journal.tell(self.now, Kind::Partition, None, what);
+                let what =
+                    || format!("network partition ({shape}); cut links: {}", partition::describe(&links));
+                self.journal.log(self.queue.now(), Kind::Partition, None, what);
                 let lasts = Duration::from_micros(chance.below(self.faults.partition_max_ms * 1000));
                 let flaps = chance.one_in(4);
                 let lasts = if flaps { lasts / 20 } else { lasts };
-                self.at(self.now + lasts, Happening::Heal);
+                self.queue.schedule_in(lasts, Happening::Heal);
                 if flaps {
-                    self.at(self.now + lasts * 2, Happening::Strike(Strike::Flap));
+                    self.queue.schedule_in(lasts * 2, Happening::Strike(Strike::Flap));
                 }
             }
             Strike::Pause => {
                 let lasts = Duration::from_micros(chance.below(self.faults.pause_max_ms * 1000));
-                self.members[chosen].paused_until = self.now + lasts;
+                self.members[chosen].paused_until = self.queue.now() + lasts;
                 self.count("pauses");
                 let node = self.members[chosen].id;
-                self.journal
-                    .tell(self.now, Kind::Pause, node, || format!("node {node} freezes for {lasts:?}"));
+                self.journal.log(self.queue.now(), Kind::Pause, node, || {
+                    format!("node {node} freezes for {lasts:?}")
+                });
             }
             Strike::Break => {
                 return self.break_connection(chosen, other, Duration::from_micros(chance.below(50_000)));
@@ -158,7 +150,7 @@ impl<E: Engine> Simulation<E> {
         self.count("wall clocks jumped");
         let node = self.members[at].id;
         let what = || format!("the wall clock of node {node} jumps to {by} ms");
-        self.journal.tell(self.now, Kind::Fault, node, what);
+        self.journal.log(self.queue.now(), Kind::Fault, node, what);
     }
 
     /// A node loses its power, and with it all that was not durable.
@@ -174,11 +166,11 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn fell(&mut self, at: usize, mark: &'static str, how: &str, down: Duration) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
         self.checkers.crashed(at);
-        self.history.lose((node, incarnation), self.now);
+        self.history.lose((node, incarnation), self.queue.now());
         self.admin_requests.lose((node, incarnation));
         self.count(mark);
-        self.journal.tell(self.now, Kind::Stop, node, || format!("node {node} {how}"));
-        self.at(self.now + down, Happening::Restart { node });
+        self.journal.log(self.queue.now(), Kind::Stop, node, || format!("node {node} {how}"));
+        self.queue.schedule_in(down, Happening::Restart { node });
     }
 
     /// A disk has failed: the node stops, as it must, and is started again.
@@ -210,11 +202,11 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         }
         let (a_id, b_id) = (self.members[a].id, self.members[b].id);
-        self.network.snap(a_id, b_id);
+        self.network.break_connection(a_id, b_id);
         self.count("connections broken");
         let what = || format!("the connection of nodes {a_id} and {b_id} breaks");
-        self.journal.tell(self.now, Kind::Link, a_id, what);
-        self.at(self.now + gone, Happening::Reconnect { a: a_id, b: b_id });
+        self.journal.log(self.queue.now(), Kind::Link, a_id, what);
+        self.queue.schedule_in(gone, Happening::Reconnect { a: a_id, b: b_id });
         self.arrival(a, TransportEvent::Unreachable(b_id))?;
         self.arrival(b, TransportEvent::Unreachable(a_id))
     }
@@ -230,8 +222,8 @@ impl<E: Engine> Simulation<E> {
     /// Passes an arrival to a node.
     pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
-        let (local, wall) = (member.local(self.now), member.wall(self.now));
-        if self.now < member.paused_until {
+        let (local, wall) = (member.local(self.queue.now()), member.wall(self.queue.now()));
+        if self.queue.now() < member.paused_until {
             return Ok(());
         }
         if let Some(running) = &mut member.running {
@@ -246,28 +238,33 @@ impl<E: Engine> Simulation<E> {
         if self.members[at].running.is_some() || self.members[at].lost {
             return Ok(());
         }
-        if self.now > Time::ZERO && !self.is_calm() && self.chances.crash.one_in(self.faults.retime_one_in) {
+        if self.queue.now() > Time::ZERO
+            && !self.is_calm()
+            && self.chances.crash.one_in(self.faults.retime_one_in)
+        {
             let min = Duration::from_millis(self.chances.crash.between(500, 1_500));
             let heartbeat = min / self.chances.crash.between(4, 12) as u32;
-            self.members[at].options.timing =
-                Timing { heartbeat, election_timeout_min: min, election_timeout_max: min * 2 };
+            let config = &mut self.members[at].config;
+            (config.heartbeat, config.election_timeout_min, config.election_timeout_max) =
+                (heartbeat, min, min * 2);
             self.count("restarts with other timing");
         }
         let damaged = self.members[at].disk.damaged;
-        match (self.members[at].start(self.now, self.workload.is_some()), damaged) {
+        match (self.members[at].start(self.queue.now(), self.workload.is_some()), damaged) {
             (Ok(()), _) => {}
             (Err(NoStart::Refused(error)), Some(fault)) => {
                 self.members[at].lost = true;
                 self.count(disk_faults::refused(fault));
-                self.journal
-                    .tell(self.now, Kind::Fault, node, || format!("node {node} refuses to start: {error}"));
+                self.journal.log(self.queue.now(), Kind::Fault, node, || {
+                    format!("node {node} refuses to start: {error}")
+                });
                 return Ok(());
             }
             (Err(NoStart::Refused(StorageError::Io { .. } | StorageError::Full { .. })), None)
                 if !self.is_calm() =>
             {
                 self.members[at].end();
-                self.at(self.now + Duration::from_millis(100), Happening::Restart { node });
+                self.queue.schedule_in(Duration::from_millis(100), Happening::Restart { node });
                 return Ok(());
             }
             (Err(NoStart::Refused(error)), None) => {
@@ -283,9 +280,9 @@ impl<E: Engine> Simulation<E> {
                 });
             }
         }
-        self.journal.tell(self.now, Kind::Start, node, || format!("node {node} starts"));
+        self.journal.log(self.queue.now(), Kind::Start, node, || format!("node {node} starts"));
         if let Some(running) = &self.members[at].running {
-            self.journal.record_standing(self.now, node, running.standing);
+            self.journal.record_standing(self.queue.now(), node, running.standing);
         }
         self.checkers.restarted(&self.members[at], at)?;
         self.start_workload(at);
@@ -294,9 +291,11 @@ impl<E: Engine> Simulation<E> {
 
     /// Faults stop; every node runs that can.
     pub(super) fn be_calm(&mut self) -> Checked {
-        self.calm_since = Some(self.now);
-        self.network.calm();
-        self.journal.tell(self.now, Kind::Heal, None, || "faults stop".to_owned());
+        self.schedule.stop(self.queue.elapsed());
+        self.network.heal();
+        self.network.set_model(self.faults.network.reliable_link_model());
+        self.disk_latency.stall_one_in = 0;
+        self.journal.log(self.queue.now(), Kind::Heal, None, || "faults stop".to_owned());
         for at in 0..self.members.len() {
             self.members[at].paused_until = Time::ZERO;
             self.members[at].disk.calm();

@@ -104,12 +104,12 @@ impl<E: Engine> Simulation<E> {
     /// The clients of this workload take the place of the simulator's own, except those with sessions.
     pub(super) fn serve(&mut self, workload: Box<dyn Workload>) {
         self.workload = Some(workload);
-        self.queue.retain(|_, happening| !matches!(happening, Happening::Ask { .. }));
+        self.queue.retain(|happening| !matches!(happening, Happening::Ask { .. }));
         self.at(Time::ZERO, Happening::Turn { is_closing: false });
     }
 
     pub(super) fn turn(&mut self, is_closing: bool) -> Checked {
-        let now = self.now;
+        let now = self.queue.now();
         let Some(workload) = &mut self.workload else { return Ok(()) };
         let nodes = self.members.iter().filter(|member| now >= member.paused_until).filter_map(|member| {
             let leader = member.engine()?.standing().leader;
@@ -143,7 +143,7 @@ impl<E: Engine> Simulation<E> {
 
     /// The next turns are the last ones.
     pub(super) fn close_workload(&mut self) {
-        for happening in self.queue.values_mut() {
+        for happening in self.queue.events_mut() {
             if let Happening::Turn { is_closing } = happening {
                 *is_closing = true;
             }
@@ -169,13 +169,19 @@ impl<E: Engine> Simulation<E> {
         let (index, time) = (entry.index, running.applier.log_time());
         let commands = entry.commands().filter_map(|bytes| <(OpId, Vec<u8>)>::decode(bytes.ok()?).ok());
         for (offset, (op, command)) in (0..).zip(commands) {
-            workload.apply(self.now, member.id, ApplyContext { index, offset, time }, op, command.into());
+            workload.apply(
+                self.queue.now(),
+                member.id,
+                ApplyContext { index, offset, time },
+                op,
+                command.into(),
+            );
         }
     }
 
     pub(super) fn answer_workload(&mut self, op: OpId) {
         if let Some(workload) = &mut self.workload {
-            workload.answer(self.now, op);
+            workload.answer(self.queue.now(), op);
         }
     }
 

@@ -55,8 +55,8 @@ impl Image {
     }
 
     /// Whether it holds this entry: in the log, or in a snapshot that covers it.
-    pub(crate) fn covers(&self, index: Index, essence: (u32, u64)) -> bool {
-        let in_log = self.entries().get(&index).is_some_and(|entry| super::essence(entry) == essence);
+    pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
+        let in_log = self.entries().get(&index).is_some_and(|entry| essence(entry) == expected);
         in_log || self.outline.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
     }
 
@@ -69,4 +69,9 @@ impl Image {
     pub fn entries(&self) -> &BTreeMap<Index, Entry> {
         &self.model.entries
     }
+}
+
+/// Returns the checksum and the proposal sequence of an entry. Both are equal on every node once the entry is committed.
+pub(crate) fn essence(entry: &Entry) -> (u32, u64) {
+    (entry.checksum, entry.proposal.sequence)
 }

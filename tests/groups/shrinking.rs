@@ -1,0 +1,142 @@
+//! Shrinking and recording of runs of many groups.
+
+use std::time::Duration;
+
+use quorate::{GroupId, Raft, StorageError};
+use storage_file::SharedFileLog;
+use testkit::Random;
+use testkit::groups::{Failed, GroupFault, Law, Plan, run, run_recorded, shrink};
+use testkit::hosts::{Disk, DiskFault, Fault};
+use testkit::recording::{Kind, Recording};
+
+use crate::files::Files;
+use crate::options;
+
+/// A disk with a bug: it loses all data when its process is killed.
+struct WipedOnKill(Files);
+
+impl Disk for WipedOnKill {
+    type Storage = SharedFileLog;
+
+    fn open(&mut self) -> Result<SharedFileLog, StorageError> {
+        self.0.open()
+    }
+
+    fn let_power_fail_after(&mut self, operations: u64) {
+        self.0.let_power_fail_after(operations);
+    }
+
+    fn crash(&mut self) {
+        self.0.crash();
+    }
+
+    fn kill(&mut self) {
+        self.0 = Files::new(u64::MAX);
+    }
+
+    fn strike(&mut self, fault: DiskFault, random: &mut Random) -> bool {
+        self.0.strike(fault, random)
+    }
+
+    fn calm(&mut self) {
+        self.0.calm();
+    }
+}
+
+fn buggy_disk(seed: u64) -> WipedOnKill {
+    WipedOnKill(Files::new(seed))
+}
+
+/// Returns a plan with 4 groups and several kinds of faults. Only `Fault::Kill` triggers the bug of [`WipedOnKill`].
+fn plan_with_kills() -> Plan {
+    let mut plan = Plan::quiet(1, 3, 4);
+    plan.faults = vec![Fault::Pause, Fault::Partition, Fault::Storm, Fault::Kill];
+    plan.group_faults = vec![GroupFault::Transfer];
+    (plan.gap, plan.duration) = (Duration::from_millis(200), Duration::from_secs(30));
+    plan
+}
+
+fn failure(plan: &Plan) -> Option<Failed> {
+    run::<Raft, _>(plan, buggy_disk, options::of::<Raft>(plan)).err()
+}
+
+#[test]
+fn shrink_failing_plan_keeps_only_the_cause() {
+    let plan = plan_with_kills();
+    let failed = failure(&plan).unwrap();
+    assert_eq!(failed.law, Some(Law::Disks), "{}", failed.what);
+    let shrunk = shrink(plan.clone(), failed, 100, failure);
+    assert_eq!((shrunk.failed.law, shrunk.plan.groups.len()), (Some(Law::Disks), 1));
+    assert!(shrunk.plan.duration < plan.duration / 2, "{:?}", shrunk.plan);
+    assert!(shrunk.plan.setup.skip.count_zeros() <= 2, "{:b}", shrunk.plan.setup.skip);
+    assert!(shrunk.plan.faults.contains(&Fault::Kill));
+    assert_eq!(failure(&shrunk.plan), Some(shrunk.failed), "the shrunk plan must reproduce its failure");
+}
+
+#[test]
+fn shrink_other_property_is_not_accepted() {
+    let plan = plan_with_kills();
+    let failed = failure(&plan).unwrap();
+    let mut other = failed.clone();
+    other.law = Some(Law::Leaders);
+    let shrunk = shrink(plan.clone(), failed.clone(), 20, |_| Some(other.clone()));
+    assert_eq!((shrunk.failed, shrunk.runs), (failed, 20));
+    assert_eq!((shrunk.plan.duration, shrunk.plan.groups), (plan.duration, plan.groups));
+}
+
+#[test]
+fn recording_failing_run_ends_with_the_violation() {
+    let plan = plan_with_kills();
+    let failed = failure(&plan).unwrap();
+    let (result, recording) = run_recorded::<Raft, _>(
+        &plan,
+        buggy_disk,
+        options::of::<Raft>(&plan),
+        failed.group,
+        Recording::default(),
+    );
+    assert!(failed.group.is_some());
+    assert_eq!(result, Err(failed));
+    let last = recording.events().last().unwrap();
+    assert!(last.kind == Kind::Violation && last.text.contains(&Law::Disks.to_string()), "{last:?}");
+    assert!(recording.events().any(|event| event.kind == Kind::Stop && event.text.ends_with("is killed")));
+}
+
+#[test]
+fn recording_passing_run_is_complete_and_changes_nothing() {
+    let mut plan = Plan::quiet(2, 3, 2);
+    (plan.faults, plan.duration) = (vec![Fault::Partition], Duration::from_secs(10));
+    let options = || options::of::<Raft>(&plan);
+    let (result, recording) =
+        run_recorded::<Raft, _>(&plan, Files::new, options(), Some(GroupId(2)), Recording::default());
+    assert_eq!(result.unwrap(), run::<Raft, _>(&plan, Files::new, options()).unwrap());
+    let of_kind = |kind| recording.events().filter(move |event| event.kind == kind);
+    for kind in [
+        Kind::Start,
+        Kind::Stop,
+        Kind::Send,
+        Kind::Receive,
+        Kind::Drop,
+        Kind::Partition,
+        Kind::Heal,
+        Kind::Commit,
+        Kind::Answer,
+    ] {
+        assert!(of_kind(kind).count() > 0, "no {kind:?} event");
+    }
+    assert!(of_kind(Kind::Role).any(|event| event.role == Some("leader")));
+    assert!(of_kind(Kind::Role).all(|event| event.text.starts_with("group 2:")));
+    assert!(recording.events().is_sorted_by_key(|event| event.at));
+}
+
+#[test]
+fn page_failing_run_opens_at_the_violation() {
+    let Some(mut browser) = tests::browser::Browser::start("page_failing_run_opens_at_the_violation") else {
+        return;
+    };
+    let plan = plan_with_kills();
+    let (_, recording) =
+        run_recorded::<Raft, _>(&plan, buggy_disk, options::of::<Raft>(&plan), None, Recording::default());
+    let shown = browser.run(&recording.page(), r#"return document.getElementById("rule").textContent;"#);
+    assert!(shown.as_str().unwrap().contains(&Law::Disks.to_string()), "{shown}");
+}
