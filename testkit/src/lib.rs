@@ -1,35 +1,31 @@
-//! Proof for quorate, and for what is built on it.
+//! Test tools for quorate, and for programs that are built on it.
 //!
-//! * [`simulator`]: a whole cluster of real replicas in one thread, in virtual time, on a network, disks and clocks
-//!   with faults. One seed gives one run, to the last byte; a failing one is replayed by its seed. A
-//!   [`Workload`](simulator::Workload) runs a state machine of yours on it.
-//! * [`hosts`]: processes with many groups on one disk, under the same faults. It runs the real host, and async code of yours on it.
-//! * [`groups`]: clients, operators and checkers for such processes.
-//! * [`incarnations`]: a group that is deleted and bootstrapped again on such processes, with old logs, backups and surviving clients.
-//! * [`checkers`]: one file per property. They check every step, and the whole history at the end.
-//! * [`protocol`]: a few engines without nodes. The test controls every packet, write and clock: for tests of a
-//!   protocol, incident by incident.
-//! * [`workbench`]: the same, driven choice by choice: at random, by a script ([`transcript`]), or through all possible
-//!   choices ([`workbench::search`], a model checker of the real engines).
-//! * [`recording`]: what happened in a run, or among real nodes, as a page to look at.
-//! * [`conformance`]: for authors of engines, storages, transports and state machines; one call checks that theirs
-//!   keeps the promises of its trait.
+//! * [`simulator`]: a deterministic simulation of one cluster of real replicas, in one thread and in virtual time, with faults of the network,
+//! the disks and the clocks. A seed determines the whole run. A [`Workload`](simulator::Workload) runs your own state machine in it.
+//! * [`hosts`]: a deterministic simulation of processes with many groups on one disk. It runs the real host, and your own async code.
+//! * [`groups`]: clients, an operator and checkers for [`hosts`].
+//! * [`incarnations`]: a scenario on [`hosts`] that deletes a group and bootstraps it again, with old logs, backups and surviving clients.
+//! * [`checkers`]: the properties that [`simulator`] checks after every step and on the final history.
+//! * [`protocol`]: a cluster of bare engines for scripted protocol tests. The test controls every packet, write and clock.
+//! * [`workbench`]: bare engines, driven by random choices, by a script ([`transcript`]), or by a model checker ([`workbench::search`]).
+//! * [`recording`]: the events of a simulated run or of real nodes, and an HTML viewer for them.
+//! * [`conformance`]: suites that check an engine, a storage, a transport or a state machine against the contract of its trait.
 //!
 //! The testkit depends on no engine: it runs any [`consensus_api::Engine`].
 //!
-//! # What a run proves, and what not
+//! # Scope of the simulations
 //!
-//! [`simulator`] drives `node::Replica` and `node::Applier`, which is where all decisions are made. It does not run the driver or the
-//! sockets; those have tests of their own. Disks are a model that loses what was not acknowledged, and nothing else; or a
-//! [`Medium`](simulator::Medium) with a real log on it. Frames arrive unharmed or not at all.
+//! [`simulator`] drives `node::Replica` and `node::Applier`, which make all decisions. It does not run the driver or the sockets, which have
+//! their own tests. A disk is either a model that loses only unacknowledged writes, or a [`Medium`](simulator::Medium) with a real log on it.
+//! The network never corrupts a frame.
 //!
-//! [`hosts`] runs the drivers, too, but no threads, and work takes no time in it.
+//! [`hosts`] also runs the drivers. It runs no threads, and computation takes no simulated time.
 //!
 //! # Debugging a failing seed
 //!
-//! A violation names the property and what was seen. Run the same seed again: the steps are the same.
-//! [`shrink`](simulator::shrink) finds a simpler plan that fails in the same way, and a run that is
-//! [telling](simulator::Run::telling) logs what happened. docs/dev/testing.md continues from there.
+//! A violation names the property and the observed state. Running the seed again repeats the same steps. Both simulators can shrink a failing
+//! plan ([`simulator::shrink`], [`groups::shrink`]) and record a run ([`simulator::Run::recording`], [`groups::run_recorded`]).
+//! See `docs/dev/testing.md` for the procedure.
 
 pub mod checkers;
 mod cluster;

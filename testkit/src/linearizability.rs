@@ -1,27 +1,26 @@
-//! Whether what clients saw of a register can be explained by one order of all calls that agrees with real time
-//! (Herlihy and Wing 1990).
+//! A linearizability checker for one register (Herlihy and Wing 1990): is there a total order of all calls that is consistent with real time
+//! and explains every read?
 //!
-//! In general that takes a search. If all writes write different values, a read shows which write it saw, and sorting
-//! is enough (Gibbons and Korach 1997, "Testing shared memories", section 4): all calls about one value are adjacent in
-//! any order that explains them, so it is enough to compare values two by two. Linearizability is local: a history of
-//! many keys is checked key by key.
+//! In general this needs a search. If all writes write different values, each read identifies its write, and sorting is enough (Gibbons and
+//! Korach 1997, "Testing shared memories", section 4). All calls with one value are adjacent in any valid order, so it is enough to compare
+//! the values pairwise. Linearizability is local, so a history of many keys is checked key by key.
 //!
 //! ```
 //! use quorate_testkit::linearizability::{Call, check};
 //!
 //! let write = Call::write(0, Some(10), 7); // from time 0 to time 10
-//! assert!(check(&[write, Call::read(5, 6, None)]).is_ok()); // it may come after the read
-//! assert!(check(&[write, Call::read(11, 12, None)]).is_err()); // it was over, and is not seen
+//! assert!(check(&[write, Call::read(5, 6, None)]).is_ok()); // the write may take effect after the read
+//! assert!(check(&[write, Call::read(11, 12, None)]).is_err()); // the read misses a completed write
 //! ```
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A call to a register, from when it was made to when it was answered. Of two at the same moment neither is first.
+/// A call to a register, with the times of its invocation and its response. Events with equal times are concurrent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Call {
     invoked: u64,
-    /// `None` while it is unknown whether it happened.
+    /// `None` if the outcome is unknown.
     answered: Option<u64>,
     action: Action,
 }
@@ -33,12 +32,12 @@ enum Action {
 }
 
 impl Call {
-    /// A write. If it was never answered, it may take effect at any time after, or never.
+    /// Returns a write. A write without a response may take effect at any time after its invocation, or never.
     pub const fn write(invoked: u64, answered: Option<u64>, value: u64) -> Self {
         Self { invoked, answered, action: Action::Write(value) }
     }
 
-    /// A read, and what it saw: `None` before the first write.
+    /// Returns a read of the value `saw`. `None` is the register's value before the first write.
     pub const fn read(invoked: u64, answered: u64, saw: Option<u64>) -> Self {
         Self { invoked, answered: Some(answered), action: Action::Read(saw) }
     }
@@ -50,30 +49,30 @@ impl Call {
         }
     }
 
-    /// When it began and was over, counted from 1: before that, the register had no value.
+    /// Returns the times of invocation and response, plus 1. Time 0 is reserved for the initial value.
     fn span(&self) -> (u64, u64) {
         (self.invoked.saturating_add(1), self.answered.unwrap_or(u64::MAX).saturating_add(1))
     }
 }
 
-/// Why no order explains a history. Values are as read: `None` is the register before the first write.
+/// The reason why a history is not linearizable. The value `None` is the register's value before the first write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotLinearizable {
-    /// A value was seen before it was written, or although it was never written.
+    /// A value was read before it was written, or was never written.
     FromNowhere {
-        /// The value.
+        /// The value that was read.
         value: Option<u64>,
     },
-    /// Two writes wrote the same value; this check is not for such histories.
+    /// 2 writes have the same value. The checker does not support such histories.
     WrittenTwice {
-        /// The value.
+        /// The value of both writes.
         value: u64,
     },
-    /// A call about each value was over before one about the other began.
+    /// Each of 2 values must precede the other: a call with each value completed before a call with the other value began.
     BothFirst {
-        /// One value.
+        /// The first of the 2 values.
         one: Option<u64>,
-        /// The other.
+        /// The second of the 2 values.
         other: Option<u64>,
     },
 }
@@ -90,24 +89,24 @@ impl fmt::Display for NotLinearizable {
     }
 }
 
-/// All calls about one value: the first moment at which one was over, and the last at which one began.
+/// The zone of one value: the earliest response and the latest invocation among all calls with that value.
 #[derive(Clone, Copy, Debug)]
 struct Zone {
     value: Option<u64>,
     first_over: u64,
     last_begun: u64,
-    /// When the write began.
+    /// Invocation time of the write.
     written: Option<u64>,
     earliest_read_over: u64,
 }
 
-/// Whether one order explains these calls to one register.
+/// Checks that these calls to one register are linearizable.
 ///
 /// # Errors
-/// Why no order explains them.
+/// The reason why no valid order exists.
 pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
     let zones = zones(calls)?;
-    // Values that must hold throughout a time: from the first answer about it to the last question.
+    // Forward zones: the register must hold the value from the earliest response to the latest invocation, so they must not overlap.
     let (mut held, fleeting): (Vec<Zone>, Vec<Zone>) =
         zones.into_values().partition(|zone| zone.first_over < zone.last_begun);
     held.sort_unstable_by_key(|zone| zone.first_over);
@@ -116,7 +115,7 @@ pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
             return Err(NotLinearizable::BothFirst { one: pair[0].value, other: pair[1].value });
         }
     }
-    // Others must hold at one moment of a time: not while another value holds throughout.
+    // Backward zones: the register must hold the value at some instant in the zone, so no forward zone may contain the zone.
     for zone in fleeting {
         let before = held.partition_point(|other| other.first_over < zone.last_begun);
         let Some(other) = before.checked_sub(1).map(|at| held[at]) else { continue };
@@ -150,7 +149,7 @@ fn zones(calls: &[Call]) -> Result<BTreeMap<Option<u64>, Zone>, NotLinearizable>
             Action::Read(_) => zone.earliest_read_over = zone.earliest_read_over.min(over),
         }
     }
-    // The register begins with no value, written at time 0, before all calls.
+    // The initial value `None` is written at time 0, before all calls.
     if let Some(zone) = zones.get_mut(&None) {
         (zone.first_over, zone.written) = (0, Some(0));
     }

@@ -1,4 +1,4 @@
-//! [`Model`]: what a log must hold, as a simple model. It shares no code with the storages or with [`LogSummary`], which it is compared with.
+//! [`Model`]: a reference model of a log. It shares no code with the storages or with [`LogSummary`], which are compared with it.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use consensus_api::{Entry, EntryKind, Generation, Index, LogSummary, Op, SnapshotMark};
 
-/// The contents of a log, as a map and a few fields: what a storage of yours is compared with.
+/// The contents of a log, as a map and a few fields. Compare your own storage with it.
 ///
 /// ```
 /// use consensus_api::{Entry, Generation, Index, NodeId, Op};
@@ -24,23 +24,23 @@ pub struct Model {
     pub hard_state: Option<Bytes>,
     /// The last snapshot mark written.
     pub snapshot: Option<SnapshotMark>,
-    /// The index up to which entries were compacted away.
+    /// The index up to which entries were compacted.
     pub compacted: Index,
-    /// The generation of the last entry that was compacted away.
+    /// The generation of the last compacted entry.
     pub compacted_generation: Generation,
     /// The highest watermark written.
     pub watermark: Index,
 }
 
 impl Model {
-    /// What a log holds after these operations.
+    /// Returns the contents of a log after these operations.
     pub fn of<'a>(ops: impl IntoIterator<Item = &'a Op>) -> Self {
         let mut model = Self::default();
         ops.into_iter().for_each(|op| model.write(op));
         model
     }
 
-    /// Takes an operation into account.
+    /// Applies an operation.
     pub fn write(&mut self, op: &Op) {
         match op {
             Op::HardState(bytes) => self.hard_state = Some(bytes.clone()),
@@ -57,17 +57,17 @@ impl Model {
         }
     }
 
-    /// The index of the last entry, or that of the compaction if there is none.
+    /// Returns the index of the last entry, or the compacted index if there is no entry.
     pub fn last(&self) -> Index {
         self.entries.keys().next_back().copied().unwrap_or(self.compacted)
     }
 
-    /// The first difference to what a storage reports and reads, as text.
+    /// Describes the first difference between the model and the summary and entries of a storage. Returns `None` if they agree.
     pub fn difference(&self, outline: &LogSummary, entries: &[Entry]) -> Option<String> {
         self.difference_of_outline(outline).or_else(|| self.difference_of_entries(entries))
     }
 
-    /// The first difference to what a storage reads, as text.
+    /// Describes the first difference between the model and the entries of a storage.
     pub(crate) fn difference_of_entries(&self, entries: &[Entry]) -> Option<String> {
         let expected: Vec<&Entry> = self.entries.values().collect();
         for (at, entry) in expected.iter().enumerate() {
@@ -88,7 +88,7 @@ impl Model {
             .runs()
             .iter()
             .flat_map(|run| (run.first.0..=run.last.0).map(|index| (Index(index), run.generation)));
-        // One more than there should be, so that a run of nonsense is not gone through.
+        // Takes 1 more than expected, so that a corrupt run with a huge range is detected without iterating it.
         let runs: Vec<_> = runs.take(self.entries.len() + 1).collect();
         let expected: Vec<_> = self.entries.iter().map(|(index, entry)| (*index, entry.generation)).collect();
         let of_members = |entry: &&Entry| entry.kind == EntryKind::Membership;

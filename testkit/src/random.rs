@@ -1,5 +1,4 @@
-//! [`Random`]: the one source of chance. A seed gives a tree of independent streams, so that one more draw in one place
-//! shifts nothing in another.
+//! [`Random`]: the only source of randomness. A seed gives a tree of independent streams, so an extra draw in one stream affects no other stream.
 
 use consensus_api::Prng;
 
@@ -8,12 +7,12 @@ use consensus_api::Prng;
 pub struct Random(Prng);
 
 impl Random {
-    /// The stream of a seed.
+    /// Returns the root stream of `seed`.
     pub const fn new(seed: u64) -> Self {
         Self(Prng(seed))
     }
 
-    /// A stream of its own, by name and number.
+    /// Derives an independent stream from the current state, `name` and `number`. Does not advance this stream.
     #[must_use]
     pub fn stream(&self, name: &str, number: u64) -> Self {
         let mut state = self.0.0 ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -23,28 +22,28 @@ impl Random {
         Self(Prng(state))
     }
 
-    /// The next number.
-    #[allow(clippy::should_implement_trait)] // a stream without an end is no iterator
+    /// Returns the next number.
+    #[allow(clippy::should_implement_trait)] // the stream is infinite, so an `Option` would be noise
     pub fn next(&mut self) -> u64 {
         self.0.roll()
     }
 
-    /// A number below `end`; 0 when `end` is 0.
+    /// Returns a number below `end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.0.below(end)
     }
 
-    /// A number in `low ..= high`.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// True once in `odds` times; never when `odds` is 0.
+    /// Returns true with probability 1/`odds`. Returns false without a draw if `odds` is 0.
     pub fn one_in(&mut self, odds: u64) -> bool {
         odds != 0 && self.below(odds) == 0
     }
 
-    /// One of these.
+    /// Returns a random element, or `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         from.get(self.below(from.len() as u64) as usize)
     }

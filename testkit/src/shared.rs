@@ -1,8 +1,8 @@
-//! [`Shared`]: state of a simulation that tasks can reach.
+//! [`Shared`]: simulation state that tasks can access.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What the simulator shares with the tasks of its processes. All run in one thread, but tasks have to be `Send`.
+/// A value that the simulator shares with the tasks of its processes. All tasks run in one thread, but they must be `Send`.
 #[derive(Default, Debug)]
 pub(crate) struct Shared<T>(Arc<Mutex<T>>);
 

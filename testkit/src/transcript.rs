@@ -1,4 +1,4 @@
-//! Transcripts: a scenario as a script, with the results of each line below it, as a file that reads like an incident report.
+//! Transcripts: golden files that contain a scripted scenario, with the effects of each line below that line.
 //!
 //! ```text
 //! # Two of three continue without the third.
@@ -8,34 +8,35 @@
 //!   node 1: follower, round 0 -> leader, round 1, commit 1
 //! ```
 //!
-//! Lines that begin with `>` are the script, with `#` comments; the rest is written by [`play`]. A test compares, or with `QUORATE_BLESS=1`
-//! writes them again ([`check_folder`]). A script that defines disks needs the engine's encoding of its round: [`HardState`].
+//! Lines that begin with `>` are the script, and lines that begin with `#` are comments. [`play`] writes all other lines.
+//! [`check_directory`] compares the files with new output, or rewrites them if `QUORATE_BLESS=1` is set. A script that prepares disks needs
+//! the engine's encoding of a round: [`HardState`].
 //!
-//! | line | what happens |
+//! | line | effect |
 //! |---|---|
-//! | `window 3` | in clusters that begin from now on, a peer is sent at most three frames ahead of its answers |
-//! | `cluster 3` | three members begin, with empty disks |
-//! | `disk 1 round 7 snapshot 10 log 4 4 5` | node 1 begins again, on a disk in round 7 with a snapshot of all up to entry 10, and entries of these rounds behind it |
-//! | `disk 1 round 7` | node 1 loses its power and begins again on what its disk holds, but in round 7 |
-//! | `timeout 1` | time passes for all until node 1 has waited long enough, and only it notices |
-//! | `tick` | a heartbeat's time passes, and the timers that are due fire |
-//! | `propose 1 x` | a client proposes `x` at node 1 |
-//! | `read 1` | a client reads at node 1 |
-//! | `deliver`, `deliver 1 2` | what is on its way arrives (from 1 to 2), not what follows from it |
-//! | `lose`, `lose 1 2` | it is lost instead |
-//! | `unreachable 1 3` | the transport reports to node 1 that node 3 is unreachable |
-//! | `write 1`, `write 1 once` | what node 1 has written becomes durable; only its oldest write |
-//! | `snapshot 1 2` | node 1 takes a snapshot of what it has applied, and keeps two entries that it covers |
-//! | `carry 1 3` | node 3 receives the snapshot that node 1 wants to send it |
-//! | `show 1 3` | what is on its way from node 1 to node 3 is written down |
-//! | `crash 1` | node 1 loses its power and starts again |
-//! | `partition {1} {2 3}`, `heal` | packets between the groups are lost, from now on; no longer |
-//! | `settle` | everything arrives and becomes durable, until nothing is left to do |
-//! | `expect leader 1`, `expect no leader` | the leader of the highest round |
-//! | `expect commit 2 5`, `expect round 2 3` | how far node 2 has committed, which round it is in |
-//! | `expect log 2 1 1 3`, `expect disk 2 1 1` | the rounds of the entries in node 2's log; of those that are durable |
-//! | `expect packets 1 3 1` | so many packets are on their way from node 1 to node 3 |
-//! | `expect progress 1 3 11 15` | node 1 knows that node 3 agrees up to entry 11, and sends entry 15 next |
+//! | `window 3` | in clusters that start from now on, at most 3 frames are in flight to a peer |
+//! | `cluster 3` | starts 3 members with empty disks |
+//! | `disk 1 round 7 snapshot 10 log 4 4 5` | restarts node 1 on a disk in round 7, with a snapshot up to entry 10, followed by entries of these rounds |
+//! | `disk 1 round 7` | crashes node 1, and restarts it on its own disk, but in round 7 |
+//! | `timeout 1` | advances all clocks to the deadline of node 1, and fires only that node's timer |
+//! | `tick` | advances all clocks by one heartbeat interval, and fires the timers that are due |
+//! | `propose 1 x` | proposes `x` on node 1 |
+//! | `read 1` | starts a read on node 1 |
+//! | `deliver`, `deliver 1 2` | delivers the packets in flight (from 1 to 2), but not the packets that they cause |
+//! | `lose`, `lose 1 2` | drops the packets in flight (from 1 to 2) |
+//! | `unreachable 1 3` | reports to node 1 that node 3 is unreachable |
+//! | `write 1`, `write 1 once` | makes all pending writes of node 1 durable; makes only its oldest write durable |
+//! | `snapshot 1 2` | takes a snapshot at the applied index of node 1, and keeps the last 2 entries that it covers |
+//! | `carry 1 3` | delivers the snapshot that node 1 needs to send to node 3 |
+//! | `show 1 3` | prints the packets in flight from node 1 to node 3 |
+//! | `crash 1` | crashes and restarts node 1 |
+//! | `partition {1} {2 3}`, `heal` | drops packets between the groups from now on; ends the partition |
+//! | `settle` | delivers packets and completes writes until none are left |
+//! | `expect leader 1`, `expect no leader` | asserts the leader of the highest round |
+//! | `expect commit 2 5`, `expect round 2 3` | asserts the commit index of node 2; asserts its round |
+//! | `expect log 2 1 1 3`, `expect disk 2 1 1` | asserts the rounds of the entries in node 2's log; of its durable entries |
+//! | `expect packets 1 3 1` | asserts the number of packets in flight from node 1 to node 3 |
+//! | `expect progress 1 3 11 15` | asserts that node 1 has match index 11 and next index 15 for node 3 |
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -50,27 +51,27 @@ use crate::cluster::Image;
 use crate::protocol::Packet;
 use crate::workbench::{Choice, LIMITS, Workbench};
 
-/// An invalid line, or an expectation that failed: the line's number, and the problem.
+/// An error in a script: an invalid line, or a failed expectation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wrong {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// A description of the error.
     pub what: String,
 }
 
-/// The hard state of a member that is in this round and has promised nothing in it, as its engine writes it.
+/// A function that returns the engine's encoded hard state for a member that is in `round` and has not voted or promised in that round.
 pub type HardState = fn(round: u64) -> Bytes;
 
-/// More packets than any scenario needs.
+/// An upper bound on the packets that `settle` delivers.
 const PACKETS_MAX: usize = 100_000;
-/// A heartbeat's time.
+/// The heartbeat interval.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Plays a script, and returns it with the results of each line.
+/// Runs a script, and returns the script with the effects of each line.
 ///
 /// # Errors
-/// The first line that is not understood, or expects what is not so.
+/// The first invalid line or failed expectation.
 pub fn play<E: Engine>(
     script: &str,
     options: E::Options,
@@ -97,11 +98,10 @@ pub fn play<E: Engine>(
     Ok(out)
 }
 
-/// Plays every script of a folder (files that end in `.txt`), and compares the results with those in the file; or, with `QUORATE_BLESS=1`,
-/// writes them again.
+/// Runs every `.txt` script in a directory, and compares the output with the file. With `QUORATE_BLESS=1`, rewrites the files instead.
 ///
 /// # Panics
-/// When a script cannot be played, or gives another transcript.
+/// If a script fails, or its output differs from the file.
 pub fn check_folder<E: Engine>(
     folder: impl AsRef<Path>,
     options: &E::Options,
@@ -131,18 +131,18 @@ pub fn check_folder<E: Engine>(
     }
 }
 
-/// The cluster of a script, and how it is parted.
+/// The state of a running script: the cluster and its partition.
 struct Stage<E: Engine> {
     bench: Workbench<E>,
     options: E::Options,
     limits: FlowLimits,
     hard_state: Option<HardState>,
     groups: BTreeMap<NodeId, usize>,
-    /// The output that a line requested.
+    /// The output of the last `show` line.
     shown: Vec<String>,
 }
 
-/// The shown state of a member.
+/// The printed state of a member: its role, its round, the rounds of its entries, and its commit index.
 type Line = (Role, u64, Vec<u64>, u64);
 
 impl<E: Engine> Stage<E> {
@@ -227,7 +227,7 @@ impl<E: Engine> Stage<E> {
         found.map_or(Ok(()), Err)
     }
 
-    /// The hard state of a member in this round.
+    /// Returns the operation that writes the hard state of a member in `round`.
     fn in_round(&self, round: &str) -> Result<Op, String> {
         let hard_state = self.hard_state.ok_or("this test does not say how to make up a disk")?;
         Ok(Op::HardState(hard_state(number(round)?)))
@@ -249,7 +249,7 @@ impl<E: Engine> Stage<E> {
         self.shown = self.under_way(from, to).map(told).collect();
     }
 
-    /// What a leader knows of a peer: up to where it agrees, and what it is sent next.
+    /// Returns a leader's match index and next index for `peer`.
     fn progress(&self, node: NodeId, peer: NodeId) -> Option<(u64, u64)> {
         let engine = self.bench.member(node).engine.as_ref()?;
         let mut reports = Vec::new();
@@ -258,7 +258,7 @@ impl<E: Engine> Stage<E> {
         Some((report.matched.0, report.next.0))
     }
 
-    /// Lets what is on its way now arrive, or get lost; all of it, or what goes one way.
+    /// Delivers or drops the packets that are in flight now: all of them, or those from one node to another.
     fn move_packets(&mut self, way: Option<(NodeId, NodeId)>, arrive: bool) {
         let groups = self.groups.clone();
         self.bench.lose(|packet| groups.get(&NodeId(packet.from)) != groups.get(&NodeId(packet.to)));
@@ -304,7 +304,7 @@ impl<E: Engine> Stage<E> {
         self.bench.nodes().into_iter().map(|node| (node, self.line(node))).collect()
     }
 
-    /// Writes down what has changed.
+    /// Prints the output of `show`, and the state of each member that has changed.
     fn tell(&mut self, before: &BTreeMap<NodeId, Line>, out: &mut String) {
         for line in self.shown.drain(..) {
             let _ = writeln!(out, "  {line}");
@@ -319,7 +319,7 @@ impl<E: Engine> Stage<E> {
     }
 }
 
-/// Describes what was found instead of what was expected.
+/// Compares a found value with an expected value, and describes a mismatch.
 trait EqOrSay {
     fn eq_or_say(self) -> Option<String>;
 }

@@ -1,5 +1,5 @@
-//! [`Files`]: the real logs of a host, on a disk that loses what was not synced, tears what was being written, fails and is full. Every
-//! simulation of hosts includes this file.
+//! [`Files`]: the real shared log of a host, on a simulated disk that loses unsynced data, tears writes, fails and fills up. Every simulation
+//! of hosts includes this file.
 
 use std::io::ErrorKind;
 
@@ -14,12 +14,12 @@ use testkit::hosts::{Disk, DiskFault};
 pub(crate) struct Files {
     pub(crate) disk: SimulatedDisk,
     pub(crate) config: FileLogConfig,
-    /// Faults above the disk, which outlast a crash.
+    /// Faults of the file layer above the disk. They survive a crash.
     pub(crate) plan: FaultPlan,
 }
 
 impl Files {
-    /// An empty disk. Its segments are few and small, so that a run frees many and copies their leftovers.
+    /// Creates an empty disk. The log has few and small segments, so that a run frees many segments and copies their live entries.
     pub(crate) fn new(seed: u64) -> Self {
         let config = FileLogConfig::default().inline(true).segment_bytes(16 << 10).shared_segments_max(3);
         Self { disk: SimulatedDisk::new(seed), config, plan: FaultPlan::default() }

@@ -10,7 +10,7 @@ use testkit::incarnations::{Failed, Plan, Report, run};
 use crate::files::Files;
 use crate::seeds::seeds;
 
-/// The events that a large sample must contain.
+/// The coverage marks that a large sample must hit.
 const EVENTS: [&str; 12] = [
     "writes answered",
     "reads answered",
@@ -26,7 +26,7 @@ const EVENTS: [&str; 12] = [
     "sessions of earlier incarnations refused",
 ];
 
-/// The additional events on engines that can add members.
+/// The additional coverage marks on engines that can add members.
 const WITH_CHANGES: [&str; 4] =
     ["members added", "old logs added", "new members with a state", "given states refused"];
 
@@ -36,7 +36,7 @@ fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
     run::<E, _>(plan, Files::new)
 }
 
-/// Runs these seeds, unless others are requested. Returns the events that occurred.
+/// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set. Returns the coverage marks that were hit.
 fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
     let (mut events, mut failed) = (BTreeSet::new(), Vec::new());
     for seed in seeds().unwrap_or(sample) {

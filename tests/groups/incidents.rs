@@ -1,4 +1,4 @@
-//! What went wrong in other systems with many groups, staged. docs/dev/incidents.md names the reports. The checkers watch each of them.
+//! Scripted reproductions of incidents in other multi-group systems, with all checkers enabled. `docs/dev/incidents.md` lists the reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::options;
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// The longest election timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
-/// A write without a fault: a few frames and a sync or two.
+/// An upper bound on the latency of a write without faults: a few frames and 1 or 2 syncs.
 pub(crate) const QUICK: Duration = Duration::from_millis(30);
 
 pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
@@ -23,7 +23,7 @@ pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
     Cluster::start(plan, Files::new, options)
 }
 
-/// With logs that seldom ask for a compaction.
+/// Starts a cluster whose logs have large segments, so that the storage seldom requests a compaction.
 pub(crate) fn start_roomy<E: Engine>(plan: Plan) -> Cluster<E> {
     let (options, groups) = (options::of::<E>(&plan), plan.groups.len() as u64);
     let roomy = |seed| {
@@ -34,7 +34,7 @@ pub(crate) fn start_roomy<E: Engine>(plan: Plan) -> Cluster<E> {
     Cluster::start(plan, roomy, options)
 }
 
-/// Three hosts whose groups have all come to rest.
+/// Returns 3 hosts whose groups are all quiescent.
 fn resting<E: Engine>(seed: u64, groups: u32) -> Cluster<E> {
     let mut cluster = start(Plan::quiet(seed, 3, groups));
     await_rest(&mut cluster, 3 * groups as usize);
@@ -52,7 +52,7 @@ pub(crate) fn await_rest<E: Engine>(cluster: &mut Cluster<E>, replicas: usize) {
     assert!(rests, "{} of {replicas} rest\n{}", resting_replicas(cluster), cluster.simulation.journal());
 }
 
-/// The highest generation of each group.
+/// Returns the highest generation of each group.
 fn generations<E: Engine>(cluster: &Cluster<E>) -> BTreeMap<GroupId, Generation> {
     let newest = |group| cluster.replicas(group).values().map(|replica| replica.generation).max().unwrap();
     cluster.groups().into_iter().map(|group| (group, newest(group))).collect()
@@ -70,7 +70,7 @@ fn write<E: Engine>(cluster: &mut Cluster<E>, node: NodeId, group: impl Into<Gro
     cluster.wait(write).unwrap().unwrap()
 }
 
-/// The frames and bytes that all hosts send in a second.
+/// Runs for 1 second, and returns the frames and bytes that all hosts sent.
 fn traffic<E: Engine>(cluster: &mut Cluster<E>) -> (u64, u64) {
     let before = cluster.simulation.traffic();
     cluster.run_for(Duration::from_secs(1));
@@ -88,7 +88,7 @@ fn a_resting_leader_that_is_cut_off_bit_by_bit_is_succeeded_by_the_newest_log<E:
         assert!(cluster.run_until(5 * TIMEOUT, rests), "{}", cluster.simulation.journal());
         let committed = cluster.replicas(1)[&newest].commit;
         cluster.simulation.sever(leader, newest);
-        // In Multi-Paxos either may lead, for the new leader fetches what it lacks.
+        // In Multi-Paxos either follower may be elected, because a new leader fetches the entries that it lacks.
         let successors = if E::CAPABILITIES.holes { vec![newest, behind] } else { vec![newest] };
         let leads = |cluster: &Cluster<E>| {
             successors.iter().any(|node| cluster.replicas(1)[node].role == Role::Leader)
@@ -122,7 +122,7 @@ fn no_group_rests_towards_a_host_that_knows_no_pulses<E: Engine>() {
     cluster.finish();
 }
 
-/// A link loses everything for a moment, around each time at which the leader falls asleep or wakes.
+/// Drops all frames on a link for a moment, once when the leader quiesces and once when it wakes.
 fn a_lost_rest_or_waking_causes_no_election<E: Engine>() {
     let mut cluster = resting::<E>(3, 2);
     let (before, (leader, [follower, _])) = (generations(&cluster), roles(&cluster, 1));
@@ -131,7 +131,7 @@ fn a_lost_rest_or_waking_causes_no_election<E: Engine>() {
         cluster.simulation.set_weather(Weather::FAIR);
         cluster.simulation.heal();
     };
-    // How long after a write the leader rests.
+    // Measures the time from a write until the group is quiescent.
     write(&mut cluster, leader, 1);
     let wrote = cluster.simulation.now();
     await_rest(&mut cluster, 6);
@@ -176,7 +176,7 @@ fn a_dead_host_keeps_no_group_awake<E: Engine>() {
     await_rest(&mut cluster, 24);
     assert!(!cluster.run_until(3 * TIMEOUT, |cluster| resting_replicas(cluster) < 24));
     assert!(traffic(&mut cluster).1 <= idle_bytes);
-    // It has missed a write in each group, and no client asks for anything.
+    // Node 3 has missed a write in each group, and must catch up without any client request.
     cluster.simulation.start(3);
     await_rest(&mut cluster, 36);
     assert!((1..=12).all(
@@ -185,7 +185,7 @@ fn a_dead_host_keeps_no_group_awake<E: Engine>() {
     cluster.finish();
 }
 
-/// Its host pulses, and it lags. Found by the simulator.
+/// The stopped replica lags, while its host keeps sending host heartbeats.
 fn a_replica_that_does_not_run_keeps_no_group_awake<E: Engine>() {
     let mut cluster = resting::<E>(11, 2);
     let (leader, [absent, _]) = roles(&cluster, 1);
@@ -194,7 +194,7 @@ fn a_replica_that_does_not_run_keeps_no_group_awake<E: Engine>() {
     write(&mut cluster, leader, 1);
     await_rest(&mut cluster, 5);
     assert!(!cluster.run_until(2 * TIMEOUT, |cluster| resting_replicas(cluster) < 5));
-    // It catches up without a client's request, before it would start an election.
+    // The replica must catch up without a client request, before it would start an election.
     cluster.hold(absent, 1, Duration::ZERO);
     let commit = cluster.replicas(1)[&leader].commit;
     let has_caught_up =
@@ -217,7 +217,7 @@ fn when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency<E: 
             }
         }
     };
-    // By a request for each, and by the death of a host that leads a third of them.
+    // Wakes the groups first by a read on each group, then by the crash of a host that leads a third of them.
     let reads: Vec<_> = (1..=60).map(|group| cluster.read(2, group, ReadLevel::Linearizable)).collect();
     work(&mut cluster, TIMEOUT / 2);
     assert!(reads.iter().all(|read| read.take() == Some(Ok(()))));
@@ -231,7 +231,7 @@ fn when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency<E: 
     );
 }
 
-/// One host restarts, and then all do.
+/// Restarts one host, and then all hosts.
 fn restart_without_a_storm<E: Engine>(groups: u32) {
     let (mut plan, replicas) = (Plan::quiet(6, 3, groups), 3 * groups as usize);
     plan.look_every = TIMEOUT / 4;
@@ -248,7 +248,7 @@ fn restart_without_a_storm<E: Engine>(groups: u32) {
     restart(&mut cluster, &[1, 2, 3], heartbeat_bytes);
 }
 
-/// What an idle group that does not rest sends in a second.
+/// Returns the bytes per second that an idle group sends if it does not quiesce.
 fn heartbeat_bytes<E: Engine>() -> usize {
     let mut plan = Plan::quiet(6, 3, 1);
     plan.restless = (1..=3).map(NodeId).collect();
@@ -257,8 +257,8 @@ fn heartbeat_bytes<E: Engine>() -> usize {
     traffic(&mut cluster).1 as usize
 }
 
-/// Only the groups that these hosts lead may wake, nearly each has one election, and all that costs less than their heartbeats would in
-/// two timeouts. The others cost a line in the roll.
+/// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with about 1 election each. Their traffic must stay
+/// below that of their heartbeats in 2 election timeouts. Each other group may cost one record in the full resync.
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
     let (before, sent, began) =
         (generations(cluster), cluster.simulation.traffic(), cluster.simulation.now());
@@ -317,20 +317,20 @@ fn a_replica_whose_log_is_lost_is_refused_by_name_and_let_in_again<E: Engine>() 
         "{}",
         cluster.simulation.journal()
     );
-    // Its vote counts again.
+    // The replaced member's vote must count again.
     cluster.simulation.crash(roles(&cluster, 2).1.into_iter().find(|node| *node != victim).unwrap());
     write(&mut cluster, victim, 2);
     assert_eq!(cluster.simulation.process(victim).unwrap().life(), 1);
     cluster.finish();
 }
 
-/// Answers to its pulses wait for it, and look fresh.
+/// Responses to the leader's host heartbeats queue up during the pause, and look recent afterwards.
 fn a_leader_that_stood_still_while_it_rested_has_no_lease<E: Engine>() {
     let mut cluster = resting::<E>(9, 1);
     let (leader, [follower, _]) = roles(&cluster, 1);
     cluster.simulation.pause(leader);
     cluster.run_for(HEARTBEAT * 3);
-    // It does not learn of its successor from the frames that wait.
+    // The leader must not learn of its successor from the queued frames.
     cluster.simulation.isolate(leader);
     cluster.run_for(2 * TIMEOUT);
     write(&mut cluster, follower, 1);
@@ -340,7 +340,7 @@ fn a_leader_that_stood_still_while_it_rested_has_no_lease<E: Engine>() {
     cluster.finish();
 }
 
-/// One group's log hangs on every host, and nobody takes the frames of a channel that is flooded beyond its limit.
+/// One group's log stalls on every host, and a channel without a reader is flooded beyond its limit.
 fn a_group_that_takes_nothing_delays_no_other<E: Engine>() {
     const DEAF: u32 = u32::MAX - 1;
     let mut cluster = resting::<E>(10, 2);
@@ -384,8 +384,8 @@ fn hosts_with_10_000_groups_restart_without_a_storm() {
     restart_without_a_storm::<quorate::Raft>(10_000);
 }
 
-/// No seeded bug leaves a request unanswered without keeping its replica busy, too. But the deadline of one that waits for the budget has
-/// not begun.
+/// Shows that `Property::Deadlines` can fail. No seeded bug leaves a request without a response and does not also keep its replica busy.
+/// The test uses requests that wait for the request budget instead: their timeout has not started yet.
 #[cfg(feature = "raft")]
 #[test]
 #[should_panic(expected = "every request is answered")]

@@ -1,4 +1,4 @@
-//! Hosts whose groups all write continuously. The random faults of `seeds.rs` come with fewer requests.
+//! Tests of hosts whose groups all write continuously. The random runs in `seeds.rs` have a lower request rate.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use testkit::hosts::{Fault, Task};
 use crate::incidents::{HEARTBEAT, QUICK, TIMEOUT, await_rest, start, start_roomy};
 
 const GROUPS: u32 = 18;
-/// Between two writes to a group.
+/// Interval between writes to a group.
 const GAP: Duration = Duration::from_millis(5);
 
 type Write = Task<Result<Duration, Error>>;
 
-/// Writes at the leader of each group that has one, again and again.
+/// Writes on the leader of each of `groups` every `GAP`, for `duration`. Skips groups without a leader.
 fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration) -> Vec<Write> {
     let (end, mut writes) = (cluster.simulation.now() + duration, Vec::new());
     while cluster.simulation.now() < end {
@@ -26,7 +26,7 @@ fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration)
     writes
 }
 
-/// How long the slowest takes. All must succeed.
+/// Returns the highest latency of `writes`. Panics unless all writes succeed.
 fn slowest<E: Engine>(cluster: &mut Cluster<E>, writes: &[Write]) -> Duration {
     cluster.run_until(TIMEOUT, |_| writes.iter().all(Task::is_over));
     writes.iter().map(|write| write.take().unwrap().unwrap()).max().unwrap()
@@ -36,7 +36,7 @@ fn all() -> Vec<u32> {
     (1..=GROUPS).collect()
 }
 
-/// The followers of a group that are more than twelve commands behind at some time within a heartbeat or two, while all groups write.
+/// Writes to `groups` for 2 heartbeat intervals, and returns the followers that were ever more than 12 commands behind.
 fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, NodeId)> {
     let (mut found, mut writes) = (Vec::new(), Vec::new());
     for _ in 0..10 {
@@ -92,7 +92,7 @@ fn followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat<E: Eng
     }
 }
 
-/// One group, in which a write takes about a millisecond.
+/// Returns a cluster with 1 group, in which a write takes about 1 ms.
 fn quick<E: Engine>(seed: u64) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 1);
     plan.setup.disk_delay = Duration::from_micros(100)..=Duration::from_micros(100);

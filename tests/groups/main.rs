@@ -1,8 +1,8 @@
-//! Hosts with many groups on one disk, in the simulator of processes.
+//! Tests of hosts with many groups on one disk, in the simulator of processes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
-/// Runs these tests on the engines that have a leader.
+/// Declares these tests for each engine that has a leader.
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 macro_rules! with_leaders {
     ($($tests:tt)+) => {

@@ -1,12 +1,12 @@
-//! What engines are given in simulations of groups beyond their defaults: leases, and small windows, in which changes of membership take
-//! effect soon. Shared with the tests of seeded bugs.
+//! The engine options for simulations of many groups: leases, and small Multi-Paxos windows, so that membership changes take effect soon.
+//! The tests of seeded bugs include this file.
 
 use std::any::Any;
 
 use quorate::Engine;
 use testkit::groups::Plan;
 
-/// The options of every replica's engine in that run.
+/// Returns the engine options of every replica for `plan`.
 #[allow(unused_variables, reason = "not every engine is compiled in")]
 pub(crate) fn of<E: Engine>(plan: &Plan) -> E::Options {
     // One clock may be fast while another is slow.

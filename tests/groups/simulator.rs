@@ -1,4 +1,4 @@
-//! The simulator itself: its clocks, network, disks and faults do what they say. The program is an echo, without a host.
+//! Tests of the simulator's own clocks, network, disks and faults. The program is a probe without a host.
 
 use std::future::{pending, poll_fn};
 use std::sync::{Arc, Mutex};
@@ -16,13 +16,13 @@ use crate::files::Files;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A process that records what arrives, and has one log.
+/// A program that records its transport events, and has one log.
 #[derive(Clone)]
 struct Probe {
     transport: Arc<Mutex<SimulatedTransport>>,
     arrivals: Arc<Mutex<Vec<TransportEvent>>>,
     log: Arc<Mutex<GroupLog>>,
-    /// The last entry of its log when it started.
+    /// The last index of the log at the start.
     found: Index,
 }
 
@@ -58,7 +58,7 @@ impl Probe {
     fn send(&self, to: u64, numbers: impl Iterator<Item = u8>) {
         for number in numbers {
             let frame = Frame { head: Bytes::from(vec![number]), body: Bytes::new() };
-            // Some tests send to a peer that is known to be away.
+            // Some tests send to a peer that is known to be unreachable.
             let _ = self.transport.lock().unwrap().send(NodeId(to), Lane::Data, frame);
         }
     }

@@ -1,8 +1,8 @@
-//! Model checking of the real engines: everything that may happen, breadth first, up to a bound. After every choice all
-//! invariants of the engine are evaluated, and that what is committed never changes.
+//! Bounded breadth-first model checking of the real engines. After every choice, the search checks all invariants of the engine, and that
+//! committed entries never change.
 //!
-//! The bounds here take seconds. `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model --
-//! --nocapture` goes further; each test prints how far it came.
+//! The default bounds take seconds. For a deeper search, run
+//! `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model -- --nocapture`. Each test prints the depth that it reached.
 
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod rest;
@@ -14,7 +14,7 @@ use std::time::Instant;
 use quorate::{Engine, NodeId};
 use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
-/// States that a search may see: small enough for an ordinary test run, by default.
+/// Returns the maximum number of states in a search. The default is small enough for an ordinary test run.
 fn states_max() -> usize {
     let told = std::env::var("QUORATE_STATES").ok().and_then(|states| states.parse().ok());
     told.unwrap_or(12_000)
@@ -32,7 +32,7 @@ fn bounds(candidates: &[u64], rounds_max: u64, crashes_max: u64) -> Bounds {
     }
 }
 
-/// Searches from a start, prints how far it came, and fails with the choices that led to a violation.
+/// Searches from `start`, and prints statistics. Panics with the choices that lead to a violation.
 fn explore<E: Engine>(what: &str, start: &Workbench<E>, bounds: Bounds) {
     let begin = Instant::now();
     let plan = Search { bounds, depth_max: 200, states_max: states_max() };
@@ -52,7 +52,7 @@ fn explore<E: Engine>(what: &str, start: &Workbench<E>, bounds: Bounds) {
     assert!(found.states > 1000, "it has seen next to nothing");
 }
 
-/// A cluster in which node 1 leads, and all members know.
+/// Returns a cluster in which all members know node 1 as the leader.
 fn led<E: Engine>(options: E::Options) -> Workbench<E> {
     let mut bench = Workbench::<E>::new(3, options, 1);
     bench.choose(&Choice::Timeout(NodeId(1)));
@@ -66,7 +66,7 @@ fn elections_from_the_beginning<E: Engine>() {
     explore("two candidates from the beginning", &start, bounds(&[1, 2], 2, 0));
 }
 
-/// With a disk that loses what was not synced.
+/// A crash loses the writes that are not durable.
 fn a_proposal_under_a_leader_and_a_crash<E: Engine>() {
     explore("a proposal, a rival and a crash", &led::<E>(E::Options::default()), bounds(&[2], 3, 1));
 }

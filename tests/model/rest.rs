@@ -1,6 +1,6 @@
-//! No lease and no vote is weaker for rest: every sequence of moves up to a length, with the real engines, leases and time.
+//! Quiescence weakens neither leases nor votes: an exhaustive search over bounded sequences of actions, with real engines, leases and time.
 //!
-//! The pulses here lie as much as they can: each says that a host is alive right now, whether or not it is cut off.
+//! The host heartbeats here are as misleading as possible: each reports that a host is alive now, even if that host is partitioned.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use testkit::protocol::{Cluster, Packet, timing, voters};
 
 #[derive(Clone, Copy, Debug)]
 enum Move {
-    /// Time passes, and no engine gets a tick.
+    /// Time advances, and no engine gets a tick.
     Rest,
-    /// This member hears pulses of all others.
+    /// This member receives host heartbeats from all other members.
     Pulses(u64),
-    /// Time passes until this member's timer is due. It alone gets the tick, and frames reach all but the other one.
+    /// Time advances to the deadline of the first member, and only that member gets a tick. The second member is partitioned.
     Wake(u64, Option<u64>),
-    /// Node 3 restarts, and gets the heartbeat with which node 1 began to rest.
+    /// Node 3 restarts, and gets the heartbeat with which node 1 quiesced, as in a full resync.
     Roll,
 }
 
@@ -53,7 +53,7 @@ fn make<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, mad
     cluster.drop_all();
 }
 
-/// Whoever answers from a lease is the newest leader. Returns how many did.
+/// Asserts that only the newest leader serves lease reads. Returns the number of members that serve them.
 fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
     let leaders = (1..=3).filter(|id| cluster.role(*id) == Role::Leader);
     let leased: Vec<u64> =
@@ -65,7 +65,7 @@ fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
     leased.len()
 }
 
-/// Counts states: all, those with a lease, and those with two members that think they lead.
+/// Explores all sequences of up to `left` further actions. Returns the numbers of all states, of states with a lease, and of states with 2 leaders.
 fn visit<E: Engine>(
     cluster: &Cluster<E>,
     heartbeat: &Packet<E::Message>,
@@ -100,7 +100,7 @@ pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
     assert!(leased > 0 && rivals > 0, "it has not seen what matters");
 }
 
-/// `QUORATE_MOVES` goes further.
+/// Returns the search depth, which `QUORATE_MOVES` overrides.
 fn moves() -> u32 {
     std::env::var("QUORATE_MOVES").ok().and_then(|moves| moves.parse().ok()).unwrap_or(4)
 }

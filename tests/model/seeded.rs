@@ -1,4 +1,4 @@
-//! The search, proved: it finds seeded bugs, and the way to them is short.
+//! Tests of the model checker itself: it finds seeded bugs, by short runs.
 
 use consensus_api::mutation::mutate;
 use quorate::{NodeId, Raft, RaftOptions};

@@ -1,4 +1,4 @@
-//! Each checker alone finds a bug of its kind, without the others.
+//! Tests that each checker of the single-cluster simulator detects a seeded bug while all other checkers are disabled.
 
 use consensus_api::mutation::mutate;
 use quorate::{Engine, MultiPaxos, Raft};
@@ -35,12 +35,12 @@ const ROWS: &[Row] = &[
     ("transfers", "raft/transfer-done-once-requested", "leadership that was handed over has changed hands"),
 ];
 
-/// Events before faults stop, in each seed.
+/// Number of events in the fault phase of each seed.
 const STEPS: u64 = 3000;
-/// The search ends with the first seed that shows the bug. The rarest ones need hundreds, and each change of timing draws others.
+/// Maximum number of seeds per bug. The rarest bugs need hundreds of seeds, and any change of timing changes which seeds detect them.
 const SEEDS: u64 = 2000;
 
-/// What the checker reports in this seed.
+/// Returns the property that the row's checker reports for this seed.
 fn reported<E: Engine>((checker, bug, _): Row, seed: u64) -> Option<&'static str> {
     let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
     mutate(Some(bug));
@@ -49,7 +49,7 @@ fn reported<E: Engine>((checker, bug, _): Row, seed: u64) -> Option<&'static str
     ran.err().map(|failed| failed.0.property)
 }
 
-/// Whether the checker reports its property, on an engine that has the bug.
+/// Returns whether the row's checker reports the row's property for this seed, on an engine that has the bug.
 fn shows(row: Row, seed: u64) -> bool {
     let (_, bug, property) = row;
     (!bug.starts_with("paxos/") && reported::<Raft>(row, seed) == Some(property))
@@ -58,7 +58,7 @@ fn shows(row: Row, seed: u64) -> bool {
 
 #[test]
 fn each_checker_alone_finds_the_bug_it_is_there_for() {
-    std::panic::set_hook(Box::new(|_| {})); // what is asserted is what is expected here
+    std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
     let mut missed: Vec<&Row> = Vec::new();
     for row in ROWS {
         let found = (0..SEEDS).find(|seed| shows(*row, *seed));

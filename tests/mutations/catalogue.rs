@@ -1,14 +1,14 @@
-//! All seeded bugs: their names, as in the code, and what each breaks. The crate comes first in a name.
+//! The catalogue of seeded bugs: each name as in the code, and the defect. A name begins with the affected component.
 
-/// A bug that can be switched on.
+/// A seeded bug.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mutation {
     pub(crate) name: &'static str,
-    /// What goes wrong, in a sentence.
+    /// A description of the defect.
     pub(crate) what: &'static str,
 }
 
-/// The bugs that only a host with several groups has, besides those of `host/`.
+/// The bugs that need a host with several groups, in addition to those named `host/`.
 const OF_GROUPS: [&str; 7] = [
     "file/all-groups-told-durable",
     "file/copied-to-group-0",
@@ -28,17 +28,17 @@ const OF_INCARNATIONS: [&str; 4] = [
 ];
 
 impl Mutation {
-    /// Whether the simulation of incarnations looks for it.
+    /// Returns whether the simulation of incarnations searches for this bug.
     pub(crate) fn is_of_incarnations(self) -> bool {
         OF_INCARNATIONS.contains(&self.name)
     }
 
-    /// Whether the simulator of hosts looks for it, and not that of single clusters.
+    /// Returns whether the simulator of hosts searches for this bug, instead of the single-cluster simulator.
     pub(crate) fn is_of_groups(self) -> bool {
         self.name.starts_with("host/") || OF_GROUPS.contains(&self.name)
     }
 
-    /// The tests that it meets are those of its crate, or those of groups there.
+    /// Returns the component whose test suites run against this bug. See `tested::suites`.
     pub(crate) fn part(self) -> &'static str {
         match self.name.split('/').next().expect("a name has two halves") {
             "file" if self.is_of_groups() => "files of groups",

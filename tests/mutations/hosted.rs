@@ -1,4 +1,4 @@
-//! What the simulator of hosts finds. Each of its laws alone finds a bug of its kind, without the others.
+//! Tests that each property of the simulator of hosts detects a seeded bug while all other properties are disabled.
 
 #[path = "../groups/files.rs"]
 pub(crate) mod files;
@@ -9,7 +9,7 @@ use consensus_api::mutation::mutate;
 use quorate::Raft;
 use testkit::groups::{Failed, Law, Plan, run};
 
-/// A law, and a seeded bug that breaks it. No seeded bug breaks only `Deadlines`; tests/groups/incidents.rs shows that it complains.
+/// Each property, with a seeded bug that violates it. No seeded bug violates only `Deadlines`; `tests/groups/incidents.rs` tests that property.
 const ROWS: [(Law, &str); Law::ALL.len() - 1] = [
     (Law::Agreement, "node/log-time-not-restored"),
     (Law::Isolation, "file/extent-over-another-group"),
@@ -26,10 +26,10 @@ const ROWS: [(Law, &str); Law::ALL.len() - 1] = [
     (Law::Convergence, "file/extent-over-another-group"),
 ];
 
-/// The search ends with the first seed that shows the bug. Each change of timing draws others.
+/// Maximum number of seeds per bug. Any change of timing changes which seeds detect a bug.
 const SEEDS: u64 = 300;
 
-/// How this seed fails with the bug, if it does.
+/// Runs `seed` with `bug` enabled, and returns the failure.
 pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Law>) -> Option<Failed> {
     let mut plan = Plan::drawn(seed);
     plan.watched_by = watched_by;

@@ -1,4 +1,4 @@
-//! What the simulation of incarnations finds. Each of its laws alone finds a bug of its kind.
+//! Tests that each property of the simulation of incarnations detects a seeded bug while all other properties are disabled.
 
 use consensus_api::mutation::mutate;
 use quorate::Raft;
@@ -6,7 +6,7 @@ use testkit::incarnations::{Failed, Law, Plan, run};
 
 use crate::hosted::files::Files;
 
-/// A law, and a seeded bug that violates it.
+/// Each property, with a seeded bug that violates it.
 const ROWS: [(Law, &str); 5] = [
     (Law::Isolation, "node/any-cluster-id"),
     (Law::Agreement, "node/any-initial-state"),
@@ -15,10 +15,10 @@ const ROWS: [(Law, &str); 5] = [
     (Law::Progress, "node/founded-without-all"),
 ];
 
-/// The search ends with the first seed that shows the bug.
+/// Maximum number of seeds per bug.
 const SEEDS: u64 = 100;
 
-/// How this seed fails with the bug, if it does.
+/// Runs `seed` with `bug` enabled, and returns the failure.
 pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Law>) -> Option<Failed> {
     let mut plan = Plan::new(seed);
     plan.watched_by = watched_by;

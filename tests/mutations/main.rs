@@ -1,6 +1,6 @@
-//! The proofs, proved: every bug of the catalogue is switched on in turn, and some layer has to find it.
+//! Mutation tests: each seeded bug in the catalogue is enabled in turn, and some layer of tests must detect it.
 //!
-//! The tests here run a sample. The whole table, docs/dev/seeded-bugs.md, is written anew by
+//! By default only a sample runs. This command regenerates the whole table in `docs/dev/seeded-bugs.md`:
 //!
 //! ```sh
 //! QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations -- --ignored
@@ -24,7 +24,7 @@ use std::path::Path;
 
 use catalogue::{ALL, named};
 
-/// Quick to show, and of every kind: elections, replication, durability, reads, snapshots, requests.
+/// Bugs that are detected quickly, from every area: elections, replication, durability, reads, snapshots and requests.
 const SAMPLE: &[&str] = &[
     "raft/vote-before-sync",
     "raft/candidacy-before-sync",
@@ -42,7 +42,7 @@ const SAMPLE: &[&str] = &[
 
 #[test]
 fn the_simulator_finds_a_sample_of_seeded_bugs() {
-    std::panic::set_hook(Box::new(|_| {})); // what is asserted is what is expected here
+    std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
     let escaped: Vec<_> =
         SAMPLE.iter().filter(|name| simulated::hunt(named(name), 1, 100).caught == 0).collect();
     assert!(escaped.is_empty(), "not found in 100 seeds: {escaped:?}");

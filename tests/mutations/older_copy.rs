@@ -1,4 +1,4 @@
-//! A node that believes an older copy of its files: on real files, the simulator finds it.
+//! Tests that the simulator, running on real files, detects a storage that accepts an older copy of its files.
 
 use consensus_api::mutation::mutate;
 use quorate::Raft;

@@ -1,4 +1,4 @@
-//! What the simulator finds: seeds run with one bug switched on.
+//! Runs simulations with one seeded bug enabled.
 
 use consensus_api::mutation::mutate;
 use quorate::{Engine, MultiPaxos, Raft};
@@ -7,19 +7,19 @@ use testkit::simulator::{Plan, Run};
 use crate::catalogue::Mutation;
 use crate::{hosted, incarnations, options};
 
-/// Events before faults stop, in each seed.
+/// Number of events in the fault phase of each seed.
 const STEPS: u64 = 3000;
 
-/// What became of a bug in some seeds.
+/// The result of searching for one bug: the seeds that ran, and the seeds that detected the bug.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Hunt {
     pub(crate) seeds: u64,
     pub(crate) caught: u64,
-    /// The first seed that caught it: the engine, and the property violated.
+    /// The first seed that detected the bug, with the engine and the violated property.
     pub(crate) first: Option<(u64, &'static str, String)>,
 }
 
-/// Runs `least` seeds, and continues up to `most` until one of them shows the bug.
+/// Runs `least` seeds, and then up to `most` seeds until a seed detects the bug.
 pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
     let mut hunt = Hunt::default();
     while hunt.seeds < least || (hunt.caught == 0 && hunt.seeds < most) {
@@ -44,7 +44,7 @@ pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
     hunt
 }
 
-/// The property that this seed shows to be violated, if it does.
+/// Runs `seed` in the single-cluster simulator. Returns the engine and the violated property, if the run fails.
 fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     mutate(Some(mutation.name));
     let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
@@ -56,13 +56,13 @@ fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, Stri
     Some((E::NAME.0, said.lines().next().unwrap_or_default().to_owned()))
 }
 
-/// Likewise, in the simulator of hosts.
+/// Runs `seed` in the simulator of hosts. Returns the engine and the violated property, if the run fails.
 fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = hosted::failure(mutation.name, seed, None)?;
     Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))
 }
 
-/// Likewise, in the simulation of incarnations.
+/// Runs `seed` in the simulation of incarnations. Returns the engine and the violated property, if the run fails.
 fn shows_in_incarnations(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = incarnations::failure(mutation.name, seed, None)?;
     Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))

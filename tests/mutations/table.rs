@@ -1,4 +1,4 @@
-//! The page docs/dev/seeded-bugs.md: for each bug, which layer of the proof finds it.
+//! Generates `docs/dev/seeded-bugs.md`, which shows the layers of tests that detect each seeded bug.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use crate::tested;
 
 pub(crate) const PAGE: &str = "docs/dev/seeded-bugs.md";
 
-/// Every bug gets so many seeds, and one that none of them shows gets so many.
+/// Number of seeds for every bug. A bug that these seeds do not detect gets up to `SEEDS_MAX` seeds.
 const SEEDS: u64 = 20;
 const SEEDS_MAX: u64 = 200;
 
@@ -47,7 +47,7 @@ QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations -- --
 |---|---|---|---|---|
 ";
 
-/// Looks at every bug with every layer, and writes the page.
+/// Runs every layer against every bug, and writes the page if `QUORATE_BLESS` is set.
 pub(crate) fn write() {
     let chosen = std::env::var("QUORATE_BUGS").unwrap_or_default();
     let is_chosen = |name: &str| chosen.split(',').any(|part| name.contains(part));
@@ -56,7 +56,7 @@ pub(crate) fn write() {
     for suite in parts.into_iter().flat_map(tested::suites) {
         assert_eq!(tested::failing(suite.1, None), Some(0), "the tests must pass without bugs: {suite:?}");
     }
-    std::panic::set_hook(Box::new(|_| {})); // what is asserted is what is expected from here on
+    std::panic::set_hook(Box::new(|_| {})); // from here on, the bugs are expected to fail assertions
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     thread::scope(|scope| {
@@ -115,7 +115,7 @@ fn row(bug: Mutation) -> String {
     format!("| `{}` | {} | {simulated} | {spoke} | {tests} |\n", bug.name, bug.what)
 }
 
-/// The rows of the page: the bug, and whether anything found it.
+/// Parses the rows of the page: each bug's name, and whether any layer detected the bug.
 pub(crate) fn rows(page: &str) -> Vec<(String, bool)> {
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.map(|row| {

@@ -1,14 +1,14 @@
-//! What the tests of a crate find: they run as a process of their own, with one bug switched on.
+//! Runs a crate's tests in a child process, with one seeded bug enabled.
 
 use std::io::Read;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Tests that hang have found the bug, too.
+/// Timeout of a suite. A suite that hangs counts as having detected the bug.
 const TIME_MAX: Duration = Duration::from_secs(240);
 
-/// The tests that a bug of this part meets: a layer's name, and the arguments of `cargo test`.
+/// Returns the suites that run against a bug in `part`: the name of each layer, and its arguments for `cargo test`.
 pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static str])] {
     const ON: &str = "--features=consensus-api/mutations";
     const ROOT_ON: &str = "--features=__mutations";
@@ -41,7 +41,7 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
     }
 }
 
-/// How many tests of the suite fail with this bug on; `None` when they do not end.
+/// Returns the number of tests in `suite` that fail with `mutation` enabled, or `None` if the suite times out.
 pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
     let cargo_test = |option: &str| {
         let mut command = Command::new(env!("CARGO"));
@@ -61,7 +61,7 @@ pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
     if !suite.contains(&"groups::") {
         command.args(["--", "--include-ignored"]);
     }
-    command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS"); // theirs is a range
+    command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS"); // the suites expect a range in QUORATE_SEEDS, not a count
     command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped());
     if let Some(name) = mutation {
         command.env("QUORATE_MUTATION", name);

@@ -1,5 +1,5 @@
-//! [`Files`]: the real log of files, on a disk that loses what was not synced, tears what was being written, fails, is full
-//! and rots. Shared by the simulations in `tests/` and the program in `examples/`.
+//! [`Files`]: the real file log, on a simulated disk that loses unsynced data, tears writes, fails, fills up and corrupts data.
+//! The simulation tests and the example `simulate` include this file.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -13,12 +13,12 @@ use testkit::simulator::{DiskFault, Medium};
 
 const FOLDER: &str = "/log";
 const SECTOR_BYTES: usize = 512;
-/// A disk that is full for a while has room for less than this: two segments.
+/// Upper bound on the free space of a disk that stays full: 2 segments.
 const LITTLE_ROOM_BYTES: u64 = 32 << 10;
-/// So many writes at most find no room there, each some time after the one before.
+/// Maximum number of writes that fail on a disk that stays full. The writes are some time apart.
 const REFUSALS_MAX: u64 = 40;
 
-/// Small, so that a run goes through many.
+/// Returns options with small segments, so that a run rotates many segments.
 fn options() -> FileLogOptions {
     FileLogOptions { segment_bytes: 16 << 10, inline: true, ..FileLogOptions::default() }
 }
@@ -26,24 +26,24 @@ fn options() -> FileLogOptions {
 /// One node's disk.
 pub(crate) struct Files {
     disk: SimulatedDisk,
-    /// Faults above the disk, which outlast a crash.
+    /// Faults of the file layer above the disk. They survive a crash.
     plan: FaultPlan,
     /// A backup: a copy of the files as of the last start.
     older: Option<SimulatedDisk>,
 }
 
 impl Files {
-    /// An empty disk. All that is left to chance follows from `seed`.
+    /// Creates an empty disk whose randomness is determined by `seed`.
     pub(crate) fn new(seed: u64) -> Self {
         Self { disk: SimulatedDisk::new(seed), plan: FaultPlan::default(), older: None }
     }
 
-    /// Brings the backup back.
+    /// Replaces the files with the backup. Returns false if there is no backup.
     fn roll_back(&mut self) -> bool {
         self.older.take().map(|older| self.disk = older).is_some()
     }
 
-    /// Damages a place of some file that holds something.
+    /// Corrupts a random position in the used part of a random segment.
     fn damage(&self, fault: DiskFault, chance: &mut Random) -> bool {
         let names = self.disk.names(FOLDER);
         let logs: Vec<&String> =
@@ -83,7 +83,7 @@ impl Medium for Files {
     type Log = FileLog;
 
     fn open(&mut self) -> Result<FileLog, StorageError> {
-        // Before that a log is not at home anywhere.
+        // A copy can be detected only once the log has written its `PLACE` file.
         if self.disk.names(FOLDER).iter().any(|name| name == "PLACE") {
             self.older = Some(self.disk.copied(self.disk.counts().operations));
         }

@@ -1,8 +1,8 @@
-//! A sample of simulations per engine: whole clusters in virtual time, on networks, disks and clocks with faults. Half
-//! of them on the real log of files, over a disk that loses what was not synced.
+//! A sample of single-cluster simulations for each engine, with faults of the network, the disks and the clocks. Half of the runs use the
+//! real file log, on a simulated disk that loses unsynced data.
 //!
-//! `cargo run --release --example simulate` runs as many as you like; a seed that fails there is added to
-//! `regressions`. docs/dev/testing.md describes how to get from a seed to its cause.
+//! `cargo run --release --example simulate` runs any number of seeds. Add a seed that fails there to `regressions`. `docs/dev/testing.md`
+//! describes how to debug a seed.
 
 mod files;
 mod options;
@@ -16,12 +16,12 @@ use std::time::{Duration, Instant};
 use quorate::Engine;
 use testkit::simulator::{Faults, Plan, Report, Run, absent, run};
 
-/// At least this many seeds, and more while time is left.
+/// Minimum number of seeds. More seeds run while time is left.
 const SEEDS_MIN: u64 = 100;
-/// So many at most, while something that must happen has not: some kinds of event are rare in runs this short.
+/// Maximum number of seeds while a coverage mark has no hit. Some marks are rare in runs this short.
 const SEEDS_MAX: u64 = 500;
 
-/// What the sample of one engine may take: 20 s, unless `QUORATE_SECONDS` says otherwise.
+/// Returns the time budget for one engine's sample: `QUORATE_SECONDS`, or 20 s by default.
 fn time() -> Duration {
     let seconds = std::env::var("QUORATE_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     Duration::from_secs(seconds.unwrap_or(20))
@@ -48,7 +48,7 @@ fn plan(seed: u64, steps: u64) -> Plan {
     Plan { seed, steps, nodes: None, faults: None }
 }
 
-/// Samples run on two cores beside each other: the count of seeds is what is promised, the rest is what time allows.
+/// Runs at least `SEEDS_MIN` seeds, and checks coverage. Samples share the processors, so only that number of seeds is guaranteed.
 fn sample<E: Engine>() {
     let begin = Instant::now();
     let (mut seeds, mut steps, mut checks, mut simulated) = (0, 0, 0, Duration::ZERO);
@@ -57,7 +57,7 @@ fn sample<E: Engine>() {
     while seeds < SEEDS_MIN || begin.elapsed() < time() || (seeds < SEEDS_MAX && !lacks(&counts).is_empty()) {
         // A member that lost a disk needs time to be added again.
         let mut plan = plan(seeds, if seeds % 20 == 19 { 12_000 } else { 3000 });
-        // In runs this short disks rot and get lost too rarely.
+        // At the drawn rates, disks are corrupted or wiped too rarely in runs this short.
         let faults = plan.faults();
         plan.faults = match seeds % 20 {
             9 => Some(Faults { disk_damage_every_ms: 1000, ..faults }),
@@ -67,7 +67,7 @@ fn sample<E: Engine>() {
                 crash_every_ms: 1000,
                 ..faults
             }),
-            // An empty disk is soon there, and there is time to add its node again.
+            // A disk is wiped early, which leaves time to add its node again.
             19 => Some(Faults { disk_wipe_every_ms: 500, change_every_ms: 0, down_max_ms: 200, ..faults }),
             _ => None,
         };
@@ -96,7 +96,7 @@ fn same_seed_same_run<E: Engine>() {
     }
 }
 
-/// Long absences, eager compaction: nodes that come back need snapshots.
+/// Long downtimes and frequent compaction force returning nodes to install snapshots.
 fn snapshots_reach_those_who_were_away<E: Engine>() {
     let faults = Faults {
         snapshot_every_entries: 5,
@@ -113,7 +113,7 @@ fn snapshots_reach_those_who_were_away<E: Engine>() {
     assert!((0..15).map(restored).sum::<u64>() > 0, "no snapshot was ever needed: the test shows nothing");
 }
 
-/// Disks that fail and rot: what is damaged after an orderly end is refused, also where a failure was on its way.
+/// Corruption after a clean shutdown must be detected, even if an I/O error was pending at the shutdown.
 fn damage_after_an_orderly_end_is_refused<E: Engine>() {
     let faults = Faults { disk_error_every_ms: 300, disk_damage_every_ms: 1000, ..Faults::none() };
     let refused = |seed| {
@@ -123,7 +123,7 @@ fn damage_after_an_orderly_end_is_refused<E: Engine>() {
     assert!((0..20).map(refused).sum::<u64>() > 0, "nothing was ever refused: the test shows nothing");
 }
 
-/// Without faults every request is answered.
+/// Without faults, every request has a known outcome.
 fn on_a_healthy_cluster_no_outcome_is_unknown<E: Engine>() {
     let mut faults = Faults::none();
     faults.network.delay_max_us = faults.network.delay_min_us; // forwarded requests keep their order

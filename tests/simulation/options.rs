@@ -1,6 +1,5 @@
-//! What engines are given in simulations beyond their defaults: leases, where an engine has them, priorities, and small
-//! windows, in which changes of membership take effect soon. Shared by the simulations in `tests/` and the program in
-//! `examples/`.
+//! The engine options for simulations: leases, election priorities, and small Multi-Paxos windows, so that membership changes take effect
+//! soon. The simulation tests and the example `simulate` include this file.
 
 use std::any::Any;
 
@@ -8,11 +7,11 @@ use quorate::{Engine, NodeId};
 use testkit::Random;
 use testkit::simulator::Plan;
 
-/// The options of each node's engine in that run.
+/// Returns a function that gives the engine options of each node for `plan`.
 pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
     let faults = plan.faults();
     let mut chance = Random::new(plan.seed).stream("engine options", 0);
-    // A lease rests on the timing that all members share, and on a bound on how far their clocks drift apart.
+    // Leases need the same timing on all members, and a bound on clock drift.
     let lease_drift_ppm_max = (faults.retime_one_in == 0).then_some(faults.drift_max_permille as u32 * 1000);
     let priorities = if chance.one_in(3) { 3 } else { 1 };
     let window = [4, 32, 1024][Random::new(plan.seed).stream("window", 0).below(3) as usize];
@@ -24,7 +23,7 @@ pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + u
     }
 }
 
-/// Whatever of this the engine has.
+/// Sets the options that the engine supports.
 #[allow(unused_variables, clippy::needless_pass_by_ref_mut, reason = "not every engine is compiled in")]
 fn set(options: &mut dyn Any, lease_drift_ppm_max: Option<u32>, priority: u8, window: u64) {
     #[cfg(feature = "raft")]

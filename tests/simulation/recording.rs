@@ -1,4 +1,4 @@
-//! Recordings of runs: they change nothing of the run, and a browser shows what is in them.
+//! Tests of recordings: recording does not change a run, and the viewer works in a browser.
 
 use consensus_api::NodeId;
 use quorate::Raft;
@@ -40,7 +40,7 @@ fn a_recording_has_every_message_and_what_became_of_it() {
     assert!(recording.events().zip(recording.events().skip(1)).all(|(one, next)| one.at <= next.at));
 }
 
-/// Clicks on a button, types into a field: what a user does, in the page's own terms.
+/// JavaScript helpers that simulate a user's clicks and keystrokes.
 const HANDS: &str = r#"
     const $ = (id) => document.getElementById(id);
     const text = (id) => $(id).textContent;

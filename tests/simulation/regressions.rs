@@ -1,17 +1,16 @@
-//! Seeds that failed once. Each stays, under the name of what it showed.
+//! Seeds that once failed. Each test is named after the behaviour that its seed checks.
 
 use quorate::Engine;
 use testkit::simulator::{Faults, Plan, Report, Run};
 
 use super::plan;
 
-/// A seed as it was when it failed: what clients and operators have learnt to do since would make another run of it.
+/// Returns the plan of a seed that failed before the kinds of faults in `LATER_FAULT_KINDS` existed. These kinds would change its run.
 fn as_found(seed: u64, steps: u64) -> Plan {
     without(seed, steps, &LEARNT_SINCE)
 }
 
-/// A seed that failed before removed members were switched off, disks failed in rarer ways, and logs were kept for members that
-/// are behind.
+/// Returns the plan of a seed that failed before the kinds `retirements`, `rare-disk-errors` and `kept-logs` existed.
 fn before_retirements(seed: u64, steps: u64) -> Plan {
     without(seed, steps, &["retirements", "rare-disk-errors", "kept-logs"])
 }
@@ -39,7 +38,7 @@ const LEARNT_SINCE: [&str; 10] = [
     "kept-logs",
 ];
 
-/// A test of each row: its name, how it is run, and its plan.
+/// Declares one test for each row: its name, the function that runs it, and its plan.
 macro_rules! seeds {
     ($engine:ty: $($name:ident: $run:ident, $plan:expr;)+) => {
         $(#[test]

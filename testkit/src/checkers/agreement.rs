@@ -1,5 +1,4 @@
-//! Committed entries never change: what one node applies at an index, all do. (Raft, figure 3: state machine safety;
-//! Paxos, agreement.)
+//! State machine safety: all nodes apply the same entry at each index. (Raft paper, figure 3; in Paxos, agreement.)
 
 use std::collections::BTreeMap;
 
@@ -9,7 +8,7 @@ use super::{Checked, Essence, require};
 
 pub(super) const NAME: &str = "agreement";
 
-/// The entry at each index, as the first node applied it.
+/// The entry at each index, from the first node that applied it.
 #[derive(Debug, Default)]
 pub(super) struct Agreement {
     entries: BTreeMap<Index, (NodeId, Essence)>,

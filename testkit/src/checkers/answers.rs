@@ -1,11 +1,11 @@
-//! The answers that clients got are true: no acknowledged write is lost, no refused one happened, none happened twice.
+//! Responses are truthful: no acknowledged write is lost, no rejected write is applied, and no write is applied twice.
 
 use super::{Checked, require};
 use crate::cluster::{History, Ledger, OperationResult as Outcome};
 
 pub(super) const NAME: &str = "answers";
 
-/// Checks a whole history against the final state of any node; all nodes agree by then.
+/// Checks the whole history against the final state. All nodes have that state at the end of a run.
 pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
     require(ledger.doubled.is_empty(), "no command is applied twice", || format!("{:?}", ledger.doubled))?;
     for (op, operation) in history.operations() {

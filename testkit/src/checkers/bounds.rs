@@ -1,4 +1,4 @@
-//! Queues and memory keep to their budgets, whatever happens.
+//! Bounded memory: caches and queues stay within their budgets under all faults.
 
 use consensus_api::{Engine, EngineStatus, Index, LogSummary};
 
@@ -7,9 +7,9 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "bounds";
 
-/// Entries that are not on disk yet, because it is slow, may exceed the budget by so much.
+/// Bytes by which the cache may exceed its budget, for entries that a slow disk has not stored yet.
 const IN_MEMORY_ONLY_BYTES_MAX: usize = 128 << 10;
-/// Notes to the operator.
+/// Maximum number of warnings that a replica keeps for the operator.
 const NOTES_MAX: usize = 64;
 
 pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
@@ -30,8 +30,8 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     require(notes <= NOTES_MAX, "notes keep to their budget", || format!("node {id}: {notes}"))
 }
 
-/// Whether a node's memory holds entries that its disk lacks: at the end of its log, or in holes. Entries
-/// from a leader are in memory first, until they are on disk.
+/// Returns whether a node holds entries in memory that its disk lacks, at the end of its log or in holes. Entries from a leader stay in
+/// memory until they are durable.
 fn catches_up(standing: EngineStatus, held: &LogSummary, caches: impl Fn(Index) -> bool) -> bool {
     let start = held.snapshot.as_ref().map_or(held.compacted, |mark| mark.index.max(held.compacted));
     let hole = held.first_hole(start.next());
@@ -46,7 +46,7 @@ mod tests {
 
     const GENERATION: Generation = Generation { round: 1, node: NodeId(1) };
 
-    /// A log with these entries, behind a snapshot up to `upto`.
+    /// Returns a log with these entries, after a snapshot up to `upto`.
     fn held(upto: u64, entries: &[u64]) -> LogSummary {
         let mut outline = LogSummary::default();
         let (index, membership) = (Index(upto), Membership::default());

@@ -1,7 +1,7 @@
-//! Single-slot agreement for Paxos: in each slot at most one value is ever accepted by a quorum at one
-//! ballot. Acceptances are counted on disks and over all time, even if no member learns of them. The
-//! memberships chosen below a slot determine its voters: no member proposes in a slot before these are on a
-//! quorum's disks.
+//! Single-slot agreement for Paxos: all values that a quorum ever accepts at one ballot in a slot are equal.
+//!
+//! Acceptances are counted on the disks and over the whole run, even if no member learns of them. The memberships chosen below a slot
+//! determine the slot's voters. No member proposes in a slot before these memberships are durable on a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,14 +23,14 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
-    /// A disk was lost: the next one was not checked yet.
+    /// Makes the next check cover the whole log of `node`, whose disk was replaced.
     pub(super) fn wiped(&mut self, node: NodeId) {
         self.looked.remove(&node);
     }
 
     pub(super) fn written<E: Engine>(&mut self, initial_members: &Membership, member: &Member<E>) -> Checked {
         let commit = member.engine().map_or(Index::ZERO, |engine| engine.standing().commit);
-        // Slots that are known to be chosen do not change on this disk, and were checked before.
+        // Slots that this member knew to be chosen cannot change on its disk, and were checked earlier.
         let from = self.looked.insert(member.id, commit).unwrap_or_default();
         for (index, entry) in member.disk.image().entries().range(from.next()..) {
             let by = self.accepted.entry((*index, entry.generation)).or_default();

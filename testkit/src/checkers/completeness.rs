@@ -1,5 +1,5 @@
-//! Leader completeness: a new leader has every entry that was committed before its term. (Raft, figure 3; in Paxos,
-//! phase 1 reaches as far as anything chosen at a lower ballot.) Seen from outside: its log reaches that far.
+//! Leader completeness: a new leader has every entry that was committed before its term. (Raft paper, figure 3. In Paxos, phase 1 covers
+//! everything chosen at a lower ballot.) The checker verifies that the leader's log is at least that long.
 
 use consensus_api::{EngineStatus, Entry, Generation, Index, NodeId, Role};
 
@@ -7,10 +7,10 @@ use super::{Checked, require};
 
 pub(super) const NAME: &str = "completeness";
 
-/// How far entries were applied anywhere, by the round they were first seen in.
+/// The highest applied index on any node, for each round in which entries were first applied.
 #[derive(Debug, Default)]
 pub(super) struct Completeness {
-    /// Ascending in both halves.
+    /// Pairs of round and index, both ascending.
     reached: Vec<(u64, Index)>,
 }
 

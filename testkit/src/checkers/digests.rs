@@ -1,4 +1,4 @@
-//! Equal logs give equal states, on every node, through snapshots and restarts.
+//! Determinism: equal logs give equal states on every node, across snapshots and restarts.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::cluster::Ledger;
 
 pub(super) const NAME: &str = "digests";
 
-/// The state after each index, on the first node that applied it.
+/// The digest of the state after each index, from the first node that applied the index.
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     states: BTreeMap<Index, u64>,
@@ -24,7 +24,7 @@ impl Digests {
     }
 }
 
-/// The run is over: the final state continues the state that a member was given.
+/// Checks that the final state contains the initial state that a member was given.
 pub(super) fn ended(given: &Ledger, last: &Ledger) -> Checked {
     require(last.continues(given), "the initial state is kept", || format!("the final state lacks {given:?}"))
 }

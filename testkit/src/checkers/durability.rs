@@ -1,5 +1,4 @@
-//! Nothing is acknowledged before a quorum of disks holds it, nor applied before the node's own does. It counts disks, not
-//! memories.
+//! Durability: a write is acknowledged only once it is on the disks of a quorum. An entry is applied only once it is on the node's own disk.
 
 use consensus_api::{Engine, Index};
 
@@ -9,7 +8,7 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "durability";
 
-/// Checks that a node holds durably what it applies; or a quorum does, if its state machine may run ahead of its disk.
+/// Checks that an applied entry is durable on the node. If the node may apply ahead of its disk, durability on a quorum is enough.
 pub(super) fn applied<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
@@ -26,8 +25,7 @@ pub(super) fn applied<E: Engine>(
     })
 }
 
-/// Checks that a quorum holds this entry durably, or held it until a disk was lost: in the log, or in a snapshot that
-/// covers it.
+/// Checks that an entry is durable on a quorum, in a log or in a snapshot. A disk that was lost counts if it held the entry.
 pub(super) fn acknowledged<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],

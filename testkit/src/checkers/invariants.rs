@@ -1,4 +1,4 @@
-//! The engine's own invariants, in their three forms.
+//! The engine's own invariants: of one state, of one step, and of the whole cluster.
 
 use consensus_api::Engine;
 
@@ -17,7 +17,7 @@ impl<E: Engine> EngineChecker<E> {
         Self { before: vec![None; count] }
     }
 
-    /// `counts` selects the members whose state is compared with what others know of it.
+    /// Returns the number of invariants evaluated. `counts` selects the members that take part in the invariants of the cluster.
     pub(super) fn stepped(
         &mut self,
         members: &[Member<E>],

@@ -1,4 +1,4 @@
-//! At most one leader per round. (Raft, figure 3: election safety; in Paxos, each ballot has one owner.)
+//! Election safety: at most one leader per term. (Raft paper, figure 3; in Paxos, each ballot has one owner.)
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    /// `by_round`: at most one leader for each round, not only for each generation.
+    /// Checks a node after a step. If `by_round`, leaders must be unique per round, and not only per generation.
     pub(super) fn stepped(&mut self, node: NodeId, standing: EngineStatus, by_round: bool) -> Checked {
         let generation = standing.generation;
         if standing.role != Role::Leader {

@@ -1,5 +1,5 @@
-//! While a leader may answer reads from its lease, no other member leads. If several members act as leader,
-//! each former one is tested: a copy of its engine gets a read, and must not answer it without the others.
+//! Lease safety: while a leader may serve reads from its lease, no other member is the leader. If several members act as leader, a copy of
+//! each outdated leader's engine gets a lease read, and must not serve it locally.
 
 use consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
 
@@ -21,7 +21,7 @@ pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64
     Ok(asked)
 }
 
-/// The generation that it leads, or has led without learning of a later one.
+/// Returns the member's generation if the member considers itself the leader.
 fn leads<E: Engine>(member: &Member<E>) -> Option<Generation> {
     let standing = member.engine()?.standing();
     (standing.role == Role::Leader).then_some(standing.generation)

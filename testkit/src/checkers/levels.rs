@@ -1,5 +1,5 @@
-//! Read levels: a read sees what its level promises; and at whatever level, it sees the state after some command of the one
-//! order, never half of one, nor a state that no replica goes through.
+//! Read levels: each read sees at least what its level guarantees. At any level, a read sees the state after some prefix of the committed
+//! commands, never a partial command or a state that no replica has had.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
     Ok(())
 }
 
-/// The commands on each key, with how many of all commands were before each.
+/// For each key, its commands in log order. Each command is paired with the number of earlier commands on all keys.
 struct Order(BTreeMap<u64, Vec<(u64, u64)>>);
 
 impl Order {
@@ -57,7 +57,7 @@ impl Order {
         Self(keys)
     }
 
-    /// What the key holds after so many commands.
+    /// Returns the value of `key` after the first `seen` commands.
     fn newest_of(&self, key: u64, seen: u64) -> Option<u64> {
         let commands = self.0.get(&key)?;
         let upto = commands.partition_point(|(before, _)| *before < seen);
@@ -65,7 +65,7 @@ impl Order {
     }
 }
 
-/// When so many commands were known to be in the log, because a write was answered: both halves ascend.
+/// Pairs of a time and the number of commands that acknowledged writes had proved committed by then, both ascending.
 struct Answered(Vec<(Time, u64)>);
 
 impl Answered {
@@ -84,7 +84,7 @@ impl Answered {
         Self(answered)
     }
 
-    /// How many commands a read must see that may lag so far.
+    /// Returns the minimum number of commands that `read` must see if it may lag by `max_lag`.
     fn before(&self, read: &Operation, max_lag: Duration) -> u64 {
         let lag = u64::try_from(max_lag.as_nanos()).unwrap_or(u64::MAX);
         let Some(moment) = read.invoked.0.checked_sub(lag) else { return 0 };

@@ -1,6 +1,5 @@
-//! Real time agrees with the one order of all operations. Checked in two ways: by the positions that the
-//! answers contain; and without them, by the values that were written to and read from each key
-//! ([`crate::linearizability`]).
+//! Linearizability: the total order of operations is consistent with real time. It is checked twice: by the log positions in the responses,
+//! and independently by the values that were written to and read from each key ([`crate::linearizability`]).
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ pub(super) fn ended(history: &History) -> Checked {
     by_sight(history)
 }
 
-/// The place of an operation in the one order: writes at twice their rank plus one, reads between writes.
+/// Returns the rank of an operation in the total order. Writes get odd ranks, and reads get the even ranks between them.
 fn place(operation: &Operation) -> Option<u64> {
     match operation.result {
         Outcome::Wrote((_, _, before)) => Some(2 * before + 1),
@@ -24,7 +23,7 @@ fn place(operation: &Operation) -> Option<u64> {
     }
 }
 
-/// Every operation that was answered before another one began precedes it in the order.
+/// Checks that an operation that completed before another operation began precedes it in the total order.
 fn by_witness(history: &History) -> Checked {
     let mut asked: Vec<_> =
         history.operations().filter_map(|(op, it)| Some((it.invoked, place(it)?, op))).collect();
@@ -46,14 +45,14 @@ fn by_witness(history: &History) -> Checked {
     Ok(())
 }
 
-/// Each key behaves like a single register.
+/// Checks that each key behaves like a linearizable register.
 fn by_sight(history: &History) -> Checked {
     let mut keys: BTreeMap<u64, Vec<Call>> = BTreeMap::new();
     for (op, operation) in history.operations() {
         let (from, upto) = (operation.invoked.0, operation.answered.map(|time| time.0));
         let call = match operation.result {
             Outcome::Wrote(_) => Call::write(from, upto, op),
-            // It may have happened at any time since, or never.
+            // The write may take effect at any later time, or never.
             Outcome::Unknown | Outcome::Open if operation.kind == Kind::Write => Call::write(from, None, op),
             Outcome::Read { value, .. } if operation.kind.is_linearizable_read() => {
                 Call::read(from, upto.unwrap_or(u64::MAX), value)

@@ -1,4 +1,4 @@
-//! Log time is real time wherever it is needed, as long as a majority of wall clocks is right.
+//! Log time stays close to true time, as long as a majority of the wall clocks is correct.
 
 use consensus_api::{Engine, LogTime, Time};
 
@@ -7,23 +7,23 @@ use crate::cluster::{Member, Violation};
 
 pub(crate) const NAME: &str = "log time";
 
-/// How far a wall clock may be off and still count as right: the largest difference between clocks that do not jump.
+/// Maximum skew of a wall clock that counts as correct. It equals the largest skew of clocks that do not jump.
 const RIGHT_MS: u64 = 5_000;
-/// How far log time may be off beyond that: reports between members are late or lost, and monotonic clocks drift.
+/// Further error that is allowed for log time: clock reports are delayed or lost, and monotonic clocks drift.
 const LATE_MS: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
-    /// A majority of clocks was wrong at some time: then log time may have any value.
+    /// Whether the correct clocks were ever fewer than a majority. From then on, log time may have any value.
     was_lost: bool,
     has_begun: bool,
-    /// All members that knew the log time were down at once, or none knew it yet, and the running members with right
-    /// clocks were no majority. Then log time may begin with the earlier of two clocks, even if that is wrong.
+    /// Whether log time may lag. That is the case once no running member knew the log time, either after it had been known, or while the
+    /// running members with correct clocks were no majority. Log time may then restart from the earlier of 2 clocks, even a wrong clock.
     may_be_late: bool,
 }
 
 impl LogTimes {
-    /// A node has taken a step at this time. Returns what was checked.
+    /// Checks a member after a step. Returns the number of checks.
     pub(crate) fn stepped<E: Engine>(
         &mut self,
         now: Time,

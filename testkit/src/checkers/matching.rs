@@ -1,5 +1,5 @@
-//! Log matching: an index and a generation identify one entry on all disks; and if logs have no holes, also
-//! the one before it. (Raft, figure 3: log matching; Paxos: a ballot proposes one value per slot.)
+//! Log matching: an index and a generation identify one entry on all disks. In logs without holes, they also identify the preceding entry.
+//! (Raft paper, figure 3. In Paxos, a ballot proposes one value per slot.)
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use crate::cluster::{Image, Member, essence};
 
 pub(super) const NAME: &str = "matching";
 
-/// The entry that was seen at an index and generation, its predecessor, and the node.
+/// For each index and generation: the first entry seen, the generation of its predecessor, and the node that had it.
 #[derive(Debug, Default)]
 pub(super) struct Matching {
     seen: BTreeMap<(Index, Generation), (Essence, Option<Generation>, NodeId)>,
-    /// The runs of each disk at its last check.
+    /// The runs of equal generations on each disk at its last check.
     looked: BTreeMap<NodeId, Vec<Run>>,
 }
 
 impl Matching {
-    /// A disk was lost: the next one was not checked yet.
+    /// Makes the next check cover the whole log of `node`, whose disk was replaced.
     pub(super) fn wiped(&mut self, node: NodeId) {
         self.looked.remove(&node);
     }
@@ -31,7 +31,7 @@ impl Matching {
     fn look(&mut self, node: NodeId, image: &Image, holes: bool) -> Checked {
         let runs = image.outline().runs().to_vec();
         let before = self.looked.insert(node, runs.clone()).unwrap_or_default();
-        // Runs that were there before are known.
+        // Unchanged runs were checked earlier.
         let changed = runs.iter().zip(&before).find(|(new, old)| new != old);
         let from = match changed {
             None => runs.get(before.len()).map_or(Index(u64::MAX), |run| run.first),
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    /// Entries by index, round and content; all rounds are node 1's.
+    /// Returns a log of entries, each given as index, round and payload. Node 1 leads all rounds.
     fn disk(entries: &[(u64, u64, &'static [u8])]) -> Image {
         let mut image = Image::default();
         add(&mut image, entries);
@@ -100,7 +100,7 @@ mod tests {
         assert!(looked(&[one, two], true).is_err(), "with holes or without");
     }
 
-    /// A conflict was kept, and the leader's next entry taken behind it.
+    /// The follower kept a conflicting entry, and appended the leader's next entry after it.
     #[test]
     fn the_same_entry_behind_another_one_is_found_where_logs_have_no_holes() {
         let disks = [disk(&[(1, 2, b"a"), (2, 2, b"b")]), disk(&[(1, 1, b"x"), (2, 2, b"b")])];

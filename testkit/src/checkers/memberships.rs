@@ -1,7 +1,6 @@
-//! Members change one step at a time: every quorum of one committed membership intersects every quorum of the next, so
-//! that no two quorums decide independently. (Ongaro's thesis, sections 4.1 and 4.3.) If changes take effect at an
-//! index of the log, each membership names its predecessor and that index. And the answers to operators are true: a
-//! change that was answered as done is committed.
+//! Safe membership changes: every quorum of a committed membership intersects every quorum of the next membership, so that no 2 quorums
+//! decide independently (Raft thesis, sections 4.1 and 4.3). If changes take effect at a log index, each membership names its predecessor
+//! and that index. A change that was acknowledged to an operator is committed.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +14,15 @@ use crate::cluster::{AdminRequests, Member};
 
 pub(super) const NAME: &str = "memberships";
 
-/// Beyond so many members quorums are not compared.
+/// Maximum number of members for which all quorums are enumerated.
 const MEMBERS_MAX: usize = 10;
 
-/// The memberships that were applied anywhere, by their entries.
+/// The memberships that any node has applied, by the index of their entry.
 #[derive(Debug)]
 pub(super) struct Memberships {
     committed: BTreeMap<Index, Membership>,
-    /// The commit index of the last leader that committed entries, and the membership whose votes it counted. It may
-    /// have crashed since, before any disk had that membership.
+    /// The highest commit index of a leader, and the membership by which that leader counted its quorum. The leader may have crashed before
+    /// any disk stored that membership.
     counted: (Index, Membership),
 }
 
@@ -35,7 +34,7 @@ impl Memberships {
         }
     }
 
-    /// A member has taken a step.
+    /// Updates `counted` after a step of `member`.
     pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>) {
         let Some(engine) = member.engine() else { return };
         let EngineStatus { role, commit, .. } = engine.standing();
@@ -47,7 +46,7 @@ impl Memberships {
         }
     }
 
-    /// An entry was applied.
+    /// Checks an applied membership entry against the preceding membership.
     pub(super) fn applied(&mut self, entry: &Entry) -> Checked {
         if entry.kind != EntryKind::Membership || self.committed.contains_key(&entry.index) {
             return Ok(());
@@ -77,13 +76,13 @@ impl Memberships {
         violated("quorums of successive memberships meet", what)
     }
 
-    /// A snapshot was restored: it contains the membership as of its last entry.
+    /// Checks that a restored snapshot contains the membership as of its last entry.
     pub(super) fn restored(&mut self, mark: &SnapshotMark) -> Checked {
         let committed = self.as_of(mark.index);
         if mark.membership == *committed {
             return Ok(());
         }
-        // The disks of the initial members are recorded before the first entry, which changes nothing else.
+        // The bootstrap records the disks of the initial members without a log entry, and changes nothing else.
         let is_founding =
             self.committed.range(..=mark.index).next_back().is_some_and(|(at, _)| *at == Index::ZERO);
         let are_unknown = committed.members().all(|member| committed.store(member).is_none());
@@ -100,9 +99,10 @@ impl Memberships {
         newest.expect("the initial members are at index 0").1
     }
 
-    /// Whether `holds` is true of a quorum of the voters: of the newest membership that is known to be committed, or of
-    /// a newer one, which counts from when it was appended: that of a leader, even if it has just stepped down or
-    /// crashed, or one on some disk. If a log may have holes, only an entry's index determines its voters.
+    /// Returns whether `holds` is true for a quorum of a membership that may decide the entry at `about`.
+    ///
+    /// Without holes, that is the newest committed membership or any newer membership, because a membership takes effect when it is appended.
+    /// A newer membership may be on any disk, or in a leader that has just stepped down or crashed. With holes, the index alone determines the voters.
     pub(super) fn quorum_holds<E: Engine>(
         &self,
         members: &[Member<E>],
@@ -128,7 +128,7 @@ impl Memberships {
             || about <= *upto && membership.quorum_holds(&holds)
     }
 
-    /// The newest membership below that entry: one that was applied, or a newer one of those `known` to be chosen.
+    /// Returns the newest membership below index `about`, among the applied memberships and those `known` to be chosen.
     fn chosen_below(&self, about: Index, known: impl Iterator<Item = (Index, Membership)>) -> Membership {
         let newest = known.max_by_key(|(index, _)| *index);
         let applied = self.committed.range(..about).next_back().map(|(index, _)| *index);
@@ -138,7 +138,7 @@ impl Memberships {
         }
     }
 
-    /// The run is over.
+    /// Checks that every acknowledged membership change is committed.
     pub(super) fn ended(&self, admin_requests: &AdminRequests) -> Checked {
         for asked in admin_requests.iter().filter(|asked| asked.end == Some(Ok(()))) {
             let is_done = self.committed.values().any(|membership| fulfils(membership, &asked.admin_request));
@@ -148,7 +148,7 @@ impl Memberships {
     }
 }
 
-/// For each member, the newest membership below that entry that it knows to be chosen, applied or not.
+/// Returns, for each member, the newest membership below index `about` that the member knows to be chosen, applied or not.
 fn known_below<E: Engine>(members: &[Member<E>], about: Index) -> impl Iterator<Item = (Index, Membership)> {
     members.iter().filter_map(move |member| {
         let commit = member.engine()?.standing().commit;
@@ -158,7 +158,7 @@ fn known_below<E: Engine>(members: &[Member<E>], about: Index) -> impl Iterator<
     })
 }
 
-/// Whether `holds` is true of a quorum of the voters of that entry, by the newest membership committed below it.
+/// Returns whether `holds` is true for a quorum of the voters of index `about`. `membership` is the newest committed membership below that index.
 pub(super) fn decides(membership: &Membership, about: Index, holds: impl Fn(NodeId) -> bool) -> bool {
     match membership.effective_from() {
         Some(first) if about < first => quorum::majority_holds(membership.outgoing(), holds),
@@ -167,11 +167,11 @@ pub(super) fn decides(membership: &Membership, about: Index, holds: impl Fn(Node
     }
 }
 
-/// Whether this membership is the result of the admin request.
+/// Returns whether `membership` reflects `admin_request`.
 fn fulfils(membership: &Membership, admin_request: &AdminRequest) -> bool {
     let remain = match membership.effective_from() {
         Some(_) => membership.clone().without_outgoing(),
-        None => membership.clone(), // of two that must agree the later one counts
+        None => membership.clone(), // in a joint configuration, the new voters count
     };
     match admin_request {
         AdminRequest::AddLearner { node, .. } => membership.contains(*node),
@@ -186,7 +186,7 @@ fn fulfils(membership: &Membership, admin_request: &AdminRequest) -> bool {
     }
 }
 
-/// A quorum of one membership that does not intersect some quorum of the other, if there is one.
+/// Returns a quorum of `one` that is disjoint from some quorum of `other`, if such a quorum exists.
 fn parted(one: &Membership, other: &Membership) -> Option<Vec<NodeId>> {
     let mut all: Vec<NodeId> = one.members().chain(other.members()).collect();
     all.sort_unstable();
@@ -221,7 +221,7 @@ mod tests {
         assert!(parted(&three, &voters(&[3, 4, 5], &[])).is_some());
     }
 
-    /// Nodes 1 to 3 decide up to entry 24, nodes 3 to 5 from there on.
+    /// Returns a membership in which nodes 1 to 3 vote below index 24, and nodes 3 to 5 vote from index 24 on.
     fn with_effect_from() -> Membership {
         voters(&[3, 4, 5], &[]).with_effect_from([1, 2, 3].map(NodeId), Index(24)).unwrap()
     }

@@ -1,6 +1,6 @@
-//! One checker per property. They check every step of a simulation, and do not depend on how an engine works.
+//! The checkers of the [simulator](crate::simulator), one for each property. They run after every step, and work with any engine.
 //!
-//! A run can use a single one ([`Run::watched_by`](crate::simulator::Run::watched_by)).
+//! [`Run::watched_by`](crate::simulator::Run::watched_by) enables a single checker.
 
 mod agreement;
 mod answers;
@@ -30,7 +30,7 @@ use node::SessionAnswer;
 
 use crate::cluster::{AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence};
 
-/// What must be the same of a committed entry on every node.
+/// The checksum and the proposal sequence of an entry. Both are equal on every node once the entry is committed.
 pub(crate) type Essence = (u32, u64);
 
 type Checked = Result<(), Violation>;
@@ -60,7 +60,7 @@ pub const CHECKERS: [&str; 21] = [
     transfers::NAME,
 ];
 
-/// Which checkers are used: all, or one.
+/// The enabled checkers: all of them, or a single checker by name.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Watch(Option<&'static str>);
 
@@ -94,7 +94,7 @@ pub(crate) struct Checkers<E> {
 }
 
 impl<E: Engine> Checkers<E> {
-    /// For so many nodes, of which these are members from the beginning.
+    /// Creates the checkers for `count` nodes.
     pub(crate) fn new(initial_members: Membership, count: usize, watch: Watch) -> Self {
         Self {
             watch,
@@ -114,7 +114,7 @@ impl<E: Engine> Checkers<E> {
         }
     }
 
-    /// A node has taken a step at this time; `before` is its state before that.
+    /// Runs the checks after a step of the member at position `at`. `before` is its engine status before the step.
     pub(crate) fn stepped(
         &mut self,
         now: Time,
@@ -163,7 +163,7 @@ impl<E: Engine> Checkers<E> {
         Ok(())
     }
 
-    /// A write of a node has become durable.
+    /// Runs the checks after a write has become durable.
     pub(crate) fn written(&mut self, members: &[Member<E>], at: usize) -> Checked {
         if self.watch.has(matching::NAME) {
             self.matching.written(&members[at], E::CAPABILITIES.holes)?;
@@ -179,7 +179,7 @@ impl<E: Engine> Checkers<E> {
         self.monotony.crashed(at);
     }
 
-    /// A node's disk was replaced by another one.
+    /// Resets the checkers' state for a member whose disk was replaced.
     pub(crate) fn wiped(&mut self, member: &Member<E>, at: usize) {
         self.monotony.wiped(at);
         self.matching.wiped(member.id);
@@ -190,7 +190,7 @@ impl<E: Engine> Checkers<E> {
         if self.watch.has(monotony::NAME) { self.monotony.stepped(member, at) } else { Ok(()) }
     }
 
-    /// A node has applied an entry, and has this state now.
+    /// Runs the checks after a member has applied `entry`. `digest` is the digest of the resulting state.
     pub(crate) fn applied(
         &mut self,
         members: &[Member<E>],
@@ -213,7 +213,7 @@ impl<E: Engine> Checkers<E> {
         if self.watch.has(digests::NAME) { self.digests.state(entry.index, digest) } else { Ok(()) }
     }
 
-    /// A node has restored a snapshot.
+    /// Runs the checks after a member has restored a snapshot.
     pub(crate) fn restored(&mut self, mark: &SnapshotMark, digest: u64) -> Checked {
         if self.watch.has(memberships::NAME) {
             self.memberships.restored(mark)?;
@@ -221,7 +221,7 @@ impl<E: Engine> Checkers<E> {
         if self.watch.has(digests::NAME) { self.digests.state(mark.index, digest) } else { Ok(()) }
     }
 
-    /// A write is about to be acknowledged.
+    /// Runs the checks before a write is acknowledged.
     pub(crate) fn acknowledged(&self, members: &[Member<E>], index: Index, essence: Essence) -> Checked {
         if self.watch.has(durability::NAME) {
             return durability::acknowledged(&self.memberships, members, index, essence);
@@ -229,12 +229,12 @@ impl<E: Engine> Checkers<E> {
         Ok(())
     }
 
-    /// A numbered command was answered once more.
+    /// Checks a repeated response to a command in a session.
     pub(crate) fn repeated(&self, ticket: u64, before: &Bytes, answer: &Bytes) -> Checked {
         if self.watch.has(sessions::NAME) { sessions::repeated(ticket, before, answer) } else { Ok(()) }
     }
 
-    /// A request in a session got a reply that is no answer.
+    /// Checks an unexpected reply to a request in a session.
     pub(crate) fn unanswered(
         &self,
         ticket: u64,
@@ -244,12 +244,12 @@ impl<E: Engine> Checkers<E> {
         if self.watch.has(sessions::NAME) { sessions::unanswered(ticket, request, reply) } else { Ok(()) }
     }
 
-    /// A node answered an operator that an admin request is done.
+    /// Checks an admin request that was acknowledged as complete.
     pub(crate) fn done(&self, asked: &Asked) -> Checked {
         if self.watch.has(transfers::NAME) { self.transfers.done(asked) } else { Ok(()) }
     }
 
-    /// The run is over, and all nodes agree.
+    /// Checks the whole history at the end of a run, after the replicas have converged.
     pub(crate) fn ended(
         &self,
         history: &History,
@@ -288,7 +288,7 @@ impl<E: Engine> Checkers<E> {
     }
 }
 
-/// Fails unless this holds.
+/// Returns a violation of `property` unless `holds`.
 pub(crate) fn require(holds: bool, property: &'static str, what: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { violated(property, what()) }
 }

@@ -1,4 +1,4 @@
-//! What only grows: a snapshot's mark, across restarts; round, commit and applied, within an incarnation.
+//! Monotonicity: the snapshot index never decreases, even across restarts. Round, commit index and applied index never decrease within an incarnation.
 
 use consensus_api::{Engine, Index};
 
@@ -47,12 +47,12 @@ impl Monotony {
     }
 
     pub(super) fn crashed(&mut self, at: usize) {
-        // What was not durable may be lost.
+        // Volatile state may be lost.
         let durable_snapshot = self.seen[at].durable_snapshot;
         self.seen[at] = Seen { durable_snapshot, ..Seen::default() };
     }
 
-    /// Another disk begins anew.
+    /// Resets all lower bounds of a member whose disk was replaced.
     pub(super) fn wiped(&mut self, at: usize) {
         self.seen[at] = Seen::default();
     }

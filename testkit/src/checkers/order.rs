@@ -1,5 +1,4 @@
-//! First in, first out: the writes of one incarnation of a node are in the log in the order in which they were
-//! proposed.
+//! FIFO order: the writes of one incarnation of a node appear in the log in the order in which they were proposed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A disk that replaced a lost one stays empty, and its node is neither leader nor candidate, until the
-//! member was removed and added again: until the membership of some node lists it without a disk.
+//! A wiped member takes no part: its new disk stays empty, and it is neither leader nor candidate, until it is removed and added again.
+//! The member counts as added once some node's membership lists it without a disk, or with its new disk.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,23 @@ use crate::cluster::Member;
 
 pub(super) const NAME: &str = "outsiders";
 
-/// The members that have lost their disks, and were not added again yet.
+/// Tracks which wiped members have been added again.
 #[derive(Debug, Default)]
 pub(super) struct Outsiders {
     added: BTreeSet<NodeId>,
 }
 
 impl Outsiders {
-    /// Whether it has lost its disk, and was not added again.
+    /// Returns whether `member` has lost its disk and has not been added again.
     pub(super) fn has<E: Engine>(&self, member: &Member<E>) -> bool {
         member.wiped && !self.added.contains(&member.id)
     }
 
-    /// A member has taken a step: it may have added others.
+    /// Notes the wiped members that the membership of the member at position `at` has added again.
     pub(super) fn look<E: Engine>(&mut self, members: &[Member<E>], at: usize) {
         let Some(engine) = members[at].engine().filter(|_| !self.has(&members[at])) else { return };
         let membership = engine.membership();
-        // Before the bootstrap is complete, or while the member is added again, no disk is recorded for it.
+        // A member's own disk is not recorded during the bootstrap, or while that member is being added again.
         if membership.store(members[at].id).is_none() {
             return;
         }

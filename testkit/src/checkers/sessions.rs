@@ -1,5 +1,5 @@
-//! Exactly once in a session: a numbered command is carried out once, on whichever node and however often it is
-//! proposed, and each answer to it has the same bytes.
+//! Exactly-once sessions: a command in a session is applied once, however often and on whichever nodes it is proposed. All responses to
+//! the command have the same bytes.
 
 use bytes::Bytes;
 use consensus_api::{Error, Payload, StateMachine};
@@ -10,14 +10,14 @@ use crate::cluster::{IN_SESSION, Ledger, Numbered, NumberedRequest};
 
 pub(super) const NAME: &str = "sessions";
 
-/// A command was answered once more.
+/// Checks that a repeated response equals the earlier response.
 pub(super) fn repeated(ticket: u64, before: &Bytes, answer: &Bytes) -> Checked {
     require(before == answer, "a repeated command is answered the same", || {
         format!("command {} was answered {before:?}, and then {answer:?}", ticket & !IN_SESSION)
     })
 }
 
-/// A request got a reply that is no answer.
+/// Checks a reply that is neither a response to a command nor the first opening of a session.
 pub(super) fn unanswered(
     ticket: u64,
     request: &NumberedRequest,
@@ -34,7 +34,7 @@ pub(super) fn unanswered(
     })
 }
 
-/// The run is over: each answered command is at the index that its answer named, and none is in the log twice.
+/// Checks that no command was applied twice, and that each acknowledged command is at the position in its response.
 pub(super) fn ended(numbered: &Numbered, ledger: &Ledger) -> Checked {
     if let Some(twice) = ledger.doubled.iter().find(|command| **command & IN_SESSION != 0) {
         let what = format!("command {} was", twice & !IN_SESSION);

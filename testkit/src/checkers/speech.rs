@@ -1,6 +1,5 @@
-//! Durable before speech: no member counts an entry or a vote as durable that is not on the other's disk.
-//! Checked from outside: a leader's round is on the disks of a quorum, and the entries that a leader counts
-//! as acknowledged by a peer are on that peer's disk.
+//! Durable before send: no member counts a peer's entry or vote that is not on the peer's disk. The checker verifies that a leader's round
+//! is on the disks of a quorum, and that each peer's match index is on that peer's disk.
 
 use consensus_api::{Engine, PeerProgress, Role};
 
@@ -24,7 +23,7 @@ pub(super) fn stepped<E: Engine>(
     if began_to_lead {
         votes_are_durable(memberships, members, at)?;
     }
-    // If a log may have holes, a peer may have learnt of chosen entries that its own disk never held.
+    // With holes, a peer may have learned of chosen entries that its own disk never held.
     let mut progress = Vec::new();
     if !E::CAPABILITIES.holes {
         engine.progress(&mut progress);
@@ -35,9 +34,8 @@ pub(super) fn stepped<E: Engine>(
     Ok(1 + progress.len() as u64)
 }
 
-/// If all nodes lost power now, a quorum would still remember this leader's round, so that no other member
-/// could win it. That is a quorum of the voters of the entries that the leader has proposed so far, except
-/// those that some member already knows to be chosen.
+/// Checks that a quorum would still know the leader's round after a power loss on all nodes, so that no other member could win that round.
+/// The quorum is of the voters of the entries that the leader has proposed so far, except entries that some member knows to be chosen.
 fn votes_are_durable<E: Engine>(memberships: &Memberships, members: &[Member<E>], at: usize) -> Checked {
     let Some(standing) = members[at].engine().map(Engine::standing) else { return Ok(()) };
     let (round, last) = (standing.generation.round, standing.last);
@@ -55,7 +53,7 @@ fn votes_are_durable<E: Engine>(memberships: &Memberships, members: &[Member<E>]
 fn acknowledged_is_durable<E: Engine>(members: &[Member<E>], at: usize, progress: PeerProgress) -> Checked {
     let Some(peer) = members.iter().find(|member| member.id == progress.peer) else { return Ok(()) };
     let round = |member: &Member<E>| member.engine().map(|engine| engine.standing().generation.round);
-    // Another leader may have replaced what was acknowledged to this one.
+    // A newer leader may have overwritten the entries that the peer acknowledged to this leader.
     if round(peer) != round(&members[at]) {
         return Ok(());
     }

@@ -1,5 +1,5 @@
-//! A leadership transfer that was answered as done has happened: by then the requested member has led, in a
-//! later generation than the leader at the time of the request.
+//! An acknowledged leadership transfer has happened: the target has been the leader, in a generation no older than that of the request.
+//! Without a target, some member has been the leader in a later round.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ impl Transfers {
         }
     }
 
-    /// An admin request was answered as done.
+    /// Checks an admin request that was acknowledged as complete.
     pub(super) fn done(&self, asked: &Asked) -> Checked {
         let AdminRequest::Transfer { to } = asked.admin_request else { return Ok(()) };
         let since = asked.generation;

@@ -1,4 +1,4 @@
-//! [`AdminRequests`]: what operators have asked for, and the outcomes.
+//! [`AdminRequests`]: the membership changes and leadership transfers that operators have requested, and their outcomes.
 
 use std::collections::BTreeMap;
 
@@ -11,35 +11,35 @@ pub struct AdminRequests {
     pub(crate) asked: BTreeMap<u64, Asked>,
 }
 
-/// One admin request.
+/// One admin request, with its context and its outcome.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// The node that got it, and the node's incarnation.
+    /// The node that received the request, and that node's incarnation.
     pub(crate) of: (NodeId, u64),
-    /// The newest generation that this node knew of.
+    /// The generation of the receiving node at the time of the request.
     pub generation: Generation,
     /// The request.
     pub admin_request: AdminRequest,
-    /// It concerns the leader at the time of the request.
+    /// Whether the request removes the node that was the leader at the time.
     pub(crate) of_leader: bool,
-    /// The members that it removes, of those that the node knew.
+    /// The members that the request removes from the receiving node's membership.
     pub(crate) leaving: Vec<NodeId>,
-    /// Its outcome, if there is one. There is none if the node that was asked has crashed.
+    /// The outcome, or `None` while the request is open. The outcome is unknown if the receiving node has crashed.
     pub end: Option<Result<(), Error>>,
 }
 
 impl AdminRequests {
-    /// The admin requests, in the order in which they were asked for.
+    /// Returns the admin requests in the order of submission.
     pub fn iter(&self) -> impl Iterator<Item = &Asked> {
         self.asked.values()
     }
 
-    /// Those without an answer.
+    /// Returns the requests without an outcome.
     pub(crate) fn open(&self) -> impl Iterator<Item = &Asked> {
         self.iter().filter(|asked| asked.end.is_none())
     }
 
-    /// Whether an admin request adds this node again, or may: one that is open, or that came after that one and was not refused.
+    /// Returns whether some request may add `node` again: an open request, or a request after ticket `after` that was not rejected.
     pub(crate) fn may_bring_back(&self, node: NodeId, after: u64) -> bool {
         let may = |ticket: u64, asked: &Asked| match &asked.end {
             None => true,
@@ -58,7 +58,7 @@ impl AdminRequests {
         self.asked.iter().any(|(ticket, asked)| may(*ticket, asked) && brings(asked))
     }
 
-    /// The node has crashed: its operators get no answer.
+    /// Ends the open requests of a crashed incarnation with an unknown outcome.
     pub(crate) fn lose(&mut self, node: (NodeId, u64)) {
         let lost = self.asked.values_mut().filter(|asked| asked.of == node && asked.end.is_none());
         lost.for_each(|asked| asked.end = Some(Err(Error::OutcomeUnknown { reason: "its node is gone" })));

@@ -1,8 +1,7 @@
-//! [`Disk`]: a log and a snapshot that survive crashes, and writes that may not.
+//! [`Disk`]: the log and the snapshot of a simulated node, and the pending writes that a crash may lose.
 //!
-//! By itself it is a model: it loses only what was not acknowledged. With a [`Medium`] the writes go to a real log
-//! storage, which is compared with the model: after every start the log must hold what was acknowledged, and of the
-//! writes that were under way a beginning, each whole.
+//! By default a disk is a model that loses only unacknowledged writes. With a [`Medium`], the writes also go to a real log storage, which is
+//! compared with the model at every start. The log must contain all acknowledged batches, followed by a prefix of the interrupted batches.
 
 use std::fmt;
 use std::ops::Range;
@@ -17,44 +16,43 @@ use crate::Random;
 use crate::kernel::disk::{DiskFault, Writes, is_valid_recovery};
 use crate::kernel::image::Image;
 
-/// The disk of one simulated node. Unlike an [`EngineDisk`](crate::protocol::EngineDisk) it holds a snapshot, too, may keep some of
-/// the pending writes in a crash, and can be damaged.
+/// The disk of one simulated node. Unlike an [`EngineDisk`](crate::protocol::EngineDisk), it also stores a snapshot, may keep some pending
+/// writes in a crash, and can be corrupted.
 #[derive(Default)]
 pub struct Disk {
-    /// What was reported durable, and the batches being written.
     writes: Writes,
     snapshot: Option<(SnapshotMark, Bytes)>,
-    /// Hints, which are written with what comes next.
+    /// Lazy operations, which are written together with the next batch that needs a sync.
     put_off: Batch,
-    /// What a crash interrupted: it is there up to one of these batches, each as a whole, or not at all.
+    /// The batches that a crash interrupted. Any prefix of them may have reached the medium.
     interrupted: Vec<Batch>,
     backing: Option<Box<dyn Backing>>,
-    /// What was done to what was synced since the last start.
+    /// The corruption of synced data since the last start.
     pub(crate) damaged: Option<DiskFault>,
-    /// What was durable on the disk before this one, which was lost.
+    /// The durable contents of the disk that this disk replaced.
     before: Option<Image>,
-    /// It replaced a lost one, and reports that: its node rejoins by itself.
+    /// Whether the disk reports that it replaced a lost disk. Its node then rejoins without an operator.
     pub(crate) is_substitute: bool,
-    /// Its node has its vote again.
+    /// Whether the node of a substitute disk has become a voter again.
     pub(crate) votes_again: bool,
 }
 
-/// Why a node does not start.
+/// The reason why a node failed to start.
 #[derive(Debug)]
 pub(crate) enum NoStart {
-    /// The storage refused the content.
+    /// The storage refused to open.
     Refused(StorageError),
-    /// It did not, and should have.
+    /// The storage opened, but its contents are wrong.
     Wrong(String),
 }
 
 impl Disk {
-    /// A disk with a real log on it.
+    /// Creates a disk that is backed by a real log on `medium`.
     pub(crate) fn on(medium: impl Medium) -> Self {
         Self { backing: Some(Box::new(OnMedium { medium, log: None })), ..Self::default() }
     }
 
-    /// What a node finds when it starts.
+    /// Opens the disk for a starting node. On a medium, also checks the recovered log and snapshot against the model.
     pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, NoStart> {
         let Some(backing) = &mut self.backing else {
             let store = StoreId(u128::from(identity.node.0) | u128::from(self.before.is_some()) << 64);
@@ -77,7 +75,7 @@ impl Disk {
         Ok(Recovered { is_substitute: self.is_substitute, ..opened.recovered })
     }
 
-    /// Begins a write. Whether there is anything to wait for.
+    /// Submits a write. Returns false if the batch is lazy, so that there is no sync to wait for.
     pub(crate) fn begin(&mut self, seq: WriteSeq, batch: Batch) -> Result<bool, StorageError> {
         if let Some(backing) = &mut self.backing {
             backing.submit(seq, batch.clone())?;
@@ -85,7 +83,7 @@ impl Disk {
         let lazy = batch.is_lazy();
         self.put_off.merge(batch);
         if lazy {
-            // Written, if not synced: a medium has hints to do as well.
+            // A medium writes lazy operations, but does not sync them.
             self.backing.as_mut().map_or(Ok(None), |backing| backing.work())?;
         } else {
             self.writes.pending.push_back((seq, std::mem::take(&mut self.put_off)));
@@ -93,12 +91,12 @@ impl Disk {
         Ok(!lazy)
     }
 
-    /// How many writes are under way.
+    /// Returns the number of writes in flight.
     pub(crate) fn under_way(&self) -> usize {
         self.writes.pending.len()
     }
 
-    /// The oldest write under way is durable; on a medium, all that it has.
+    /// Completes the oldest write in flight; on a medium, all writes that the medium reports durable. Returns the last completed write.
     pub(crate) fn finish(&mut self) -> Result<Option<WriteSeq>, StorageError> {
         let Some((oldest, _)) = self.writes.pending.front() else { return Ok(None) };
         let mut upto = *oldest;
@@ -116,14 +114,14 @@ impl Disk {
         Ok(Some(upto))
     }
 
-    /// The writes under way come to no end.
+    /// Marks the writes in flight as interrupted.
     fn interrupt(&mut self) {
         if !self.writes.pending.is_empty() {
             self.interrupted = self.writes.pending.drain(..).map(|(_, batch)| batch).collect();
         }
     }
 
-    /// Power is lost: of the writes under way the first few are there, each as a whole, or none.
+    /// Simulates a power loss. A random prefix of the writes in flight survives.
     pub(crate) fn crash(&mut self, random: &mut Random) {
         let survive = random.below(self.writes.pending.len() as u64 + 1) as usize;
         self.put_off = Batch::new();
@@ -135,7 +133,7 @@ impl Disk {
         }
     }
 
-    /// The process ends in order.
+    /// Closes the log, as at a clean shutdown.
     pub(crate) fn close(&mut self) {
         self.put_off = Batch::new();
         if let Some(backing) = &mut self.backing {
@@ -152,7 +150,7 @@ impl Disk {
         }
     }
 
-    /// Keeps a snapshot, if it is the newest.
+    /// Stores a snapshot, unless a newer snapshot is stored.
     pub(crate) fn keep(&mut self, mark: SnapshotMark, bytes: Bytes) -> Result<(), StorageError> {
         if self.snapshot.as_ref().is_none_or(|(old, _)| old.index <= mark.index) {
             if let Some(backing) = &mut self.backing {
@@ -163,7 +161,7 @@ impl Disk {
         Ok(())
     }
 
-    /// An empty disk is put in the place of this one.
+    /// Replaces the disk by an empty disk.
     pub(crate) fn wipe(&mut self, chance: &mut Random) {
         self.close();
         self.strike(DiskFault::Wiped, chance);
@@ -171,12 +169,12 @@ impl Disk {
         *self = Self { backing: self.backing.take(), before, ..Self::default() };
     }
 
-    /// Causes a fault. Returns `false` if this disk does not support it.
+    /// Injects a fault. Returns false if this disk does not support the fault.
     pub(crate) fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
         self.backing.as_mut().is_some_and(|backing| backing.strike(fault, chance))
     }
 
-    /// Cancels the planned faults.
+    /// Cancels all pending faults.
     pub(crate) fn calm(&mut self) {
         if let Some(backing) = &mut self.backing {
             backing.calm();
@@ -187,17 +185,17 @@ impl Disk {
         self.snapshot.as_ref()
     }
 
-    /// What is durable.
+    /// Returns the durable contents of the log.
     pub const fn image(&self) -> &Image {
         &self.writes.durable
     }
 
-    /// What is durable, and what was on the disk before this one.
+    /// Returns the durable contents of this disk, and of the disk that it replaced.
     pub(crate) fn images(&self) -> impl Iterator<Item = &Image> {
         std::iter::once(&self.writes.durable).chain(&self.before)
     }
 
-    /// The shape of what is durable.
+    /// Returns the summary of the durable log.
     pub fn outline(&self) -> &LogSummary {
         self.writes.durable.outline()
     }

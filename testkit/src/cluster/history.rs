@@ -1,4 +1,4 @@
-//! [`History`]: the requests of clients, and their answers.
+//! [`History`]: the requests of clients, and their responses.
 
 use std::collections::BTreeMap;
 
@@ -8,43 +8,42 @@ use node::ReadLevel;
 use super::machine::KEYS;
 use super::member::{Answer, OpId};
 
-/// Every operation of every client.
+/// All operations of all clients, for the checkers.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     operations: BTreeMap<OpId, Operation>,
     open: u64,
-    /// Of the writes that were answered the last one in the log.
+    /// The response of the acknowledged write with the highest log position.
     last_answered: Option<Answer>,
 }
 
-/// One operation.
+/// One read or write of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
-    /// The node that got it, and the node's incarnation.
+    /// The node that received the request, and that node's incarnation.
     pub asked: (NodeId, u64),
-    /// When.
+    /// Time of the invocation.
     pub invoked: Time,
-    /// When it was answered.
+    /// Time of the response, or `None` while the operation is open.
     pub answered: Option<Time>,
-    /// What it is.
+    /// Whether the operation is a read or a write.
     pub kind: Kind,
-    /// What it writes to, or reads.
+    /// The key that is read or written.
     pub key: u64,
     /// The result.
     pub result: Result,
 }
 
-/// What an operation is.
+/// The kind of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// It writes.
+    /// A write.
     Write,
-    /// It reads.
+    /// A read.
     Read {
-        /// How much it must see.
+        /// The consistency level.
         level: ReadLevel,
-        /// So many commands were before the first that it need not have seen, as far as its client knows. Of reads at
-        /// [`ReadLevel::AtLeast`] only.
+        /// Minimum number of commands that the read must see. Used only with [`ReadLevel::AtLeast`].
         floor: u64,
     },
 }
@@ -53,7 +52,7 @@ impl Kind {
     /// A linearizable read.
     pub const READ: Self = Self::Read { level: ReadLevel::Linearizable, floor: 0 };
 
-    /// Whether it is a read that must be in the one order with all writes, as real time has it.
+    /// Returns whether this is a read that must be linearizable: at level `Linearizable` or `Lease`.
     pub const fn is_linearizable_read(self) -> bool {
         matches!(self, Self::Read { level: ReadLevel::Linearizable | ReadLevel::Lease, .. })
     }
@@ -62,18 +61,18 @@ impl Kind {
 /// The result of an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Result {
-    /// Not answered yet.
+    /// The operation has no response yet.
     Open,
-    /// A write's answer: its position, and how many commands were before it.
+    /// The response to a write: the entry's index, the offset in the entry, and the number of earlier commands.
     Wrote(Answer),
-    /// A read's answer.
+    /// The response to a read.
     Read {
-        /// How many commands were applied.
+        /// Number of commands in the state that was read.
         seen: u64,
-        /// The last one applied to the key.
+        /// The last command that was applied to the key.
         value: Option<u64>,
     },
-    /// It certainly did not happen.
+    /// The operation certainly had no effect.
     Failed,
     /// The outcome is unknown.
     Unknown,
@@ -101,7 +100,7 @@ impl History {
         }
     }
 
-    /// A read is answered; `alone` if the node needed no other one for it. Returns the name under which it counts.
+    /// Records the response to a read, and returns its coverage mark. `alone` says whether the node is a quorum by itself.
     pub(crate) fn read_answered(
         &mut self,
         op: OpId,
@@ -127,12 +126,12 @@ impl History {
         self.end(op, now, result);
     }
 
-    /// The node that was asked.
+    /// Returns the node that received the operation.
     pub(crate) fn asked(&self, op: OpId) -> Option<NodeId> {
         self.operations.get(&op).map(|it| it.asked.0)
     }
 
-    /// The node has crashed: its clients get no answer.
+    /// Ends the open operations of a crashed incarnation with an unknown outcome.
     pub(crate) fn lose(&mut self, asked: (NodeId, u64), now: Time) {
         let lost = self.operations.iter().filter(|(_, it)| it.asked == asked && it.result == Result::Open);
         for op in lost.map(|(op, _)| *op).collect::<Vec<_>>() {
@@ -140,22 +139,22 @@ impl History {
         }
     }
 
-    /// Of the writes that were answered the last one in the log.
+    /// Returns the response of the acknowledged write with the highest log position.
     pub(crate) const fn last_answered(&self) -> Option<Answer> {
         self.last_answered
     }
 
-    /// Whether it has no answer yet.
+    /// Returns whether operation `op` has no response yet.
     pub fn is_open(&self, op: u64) -> bool {
         self.operations.get(&op).is_some_and(|it| it.result == Result::Open)
     }
 
-    /// How many operations have not been answered.
+    /// Returns the number of operations without a response.
     pub const fn open(&self) -> u64 {
         self.open
     }
 
-    /// The operations, in the order in which they were asked.
+    /// Returns the operations with their numbers, in the order of invocation.
     pub fn operations(&self) -> impl Iterator<Item = (u64, &Operation)> {
         self.operations.iter().map(|(op, operation)| (*op, operation))
     }

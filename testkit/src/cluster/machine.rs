@@ -1,5 +1,4 @@
-//! [`Ledger`]: the state machine of simulations. It remembers every command it applied, so that a lost or doubled one
-//! shows.
+//! [`Ledger`]: the state machine of the simulations. It records every applied command, so that a lost or duplicated command is detected.
 
 use std::collections::BTreeMap;
 
@@ -8,31 +7,31 @@ use serde::{Deserialize, Serialize};
 
 use super::sessions::IN_SESSION;
 
-/// Every command ever applied, with its position; and a running digest of all of it.
+/// A state machine that stores the log position of every applied command, and a running digest.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ledger {
-    /// For each command, where it was applied, as (index, offset).
+    /// The entry index and the offset at which each command was applied.
     pub applied: BTreeMap<u64, (u64, u32)>,
     /// Commands applied more than once.
     pub doubled: Vec<u64>,
-    /// The last command applied to each of the [`KEYS`], except those in sessions.
+    /// The last command applied to each of the [`KEYS`] keys. Commands of sessions write no key.
     pub latest: BTreeMap<u64, u64>,
-    /// A digest of everything applied, in order.
+    /// An order-sensitive digest of all applied commands.
     pub digest: u64,
-    /// The version that the members have agreed on.
+    /// The state machine version that the members have agreed on.
     pub version: u32,
-    /// The version that this member runs.
+    /// The state machine version that this member's program supports.
     #[serde(skip)]
     pub runs: u32,
 }
 
-/// A command writes its own number to one of so many keys: the remainder.
+/// Number of keys. Command `n` writes the value `n` to key `n % KEYS`.
 pub const KEYS: u64 = 7;
 
 impl StateMachine for Ledger {
-    /// A command is a number that no other command has, and padding.
+    /// A unique number, and padding.
     type Command = (u64, Vec<u8>);
-    /// Where it was applied, and how many were before it.
+    /// The entry's index, the offset in the entry, and the number of earlier commands.
     type Response = (u64, u32, u64);
 
     fn apply(&mut self, at: ApplyContext, (command, padding): (u64, Vec<u8>)) -> (u64, u32, u64) {
@@ -53,7 +52,7 @@ impl StateMachine for Ledger {
         self.runs
     }
 
-    /// Part of the digest: so it shows if members agree at different places.
+    /// Adds the version to the digest, which detects members that switch versions at different log positions.
     fn version_agreed(&mut self, version: u32) {
         if version != self.version {
             self.version = version;
@@ -65,12 +64,12 @@ impl StateMachine for Ledger {
 }
 
 impl Ledger {
-    /// A state that is not blank, for a cluster to begin with. It holds 1 command that no client sends.
+    /// Returns a non-empty initial state. It contains 1 command that no client sends.
     pub(crate) fn initial(digest: u64) -> Self {
         Self { applied: BTreeMap::from([(IN_SESSION, (0, 0))]), digest, ..Self::default() }
     }
 
-    /// Whether this state has all commands of an earlier state.
+    /// Returns whether this state contains all commands of `earlier`, at the same positions.
     pub(crate) fn continues(&self, earlier: &Self) -> bool {
         earlier.applied.iter().all(|(command, at)| self.applied.get(command) == Some(at))
     }

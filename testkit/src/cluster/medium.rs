@@ -1,4 +1,4 @@
-//! [`Medium`]: the disk of a simulated node, if it is more than a model: your log storage, on your disk that can lose what was not synced.
+//! [`Medium`]: runs your own log storage in the simulator, on your own simulated disk that can lose unsynced data.
 
 use std::fmt;
 use std::ops::Range;
@@ -13,58 +13,58 @@ use consensus_api::{
 use crate::Random;
 use crate::kernel::disk::{DiskFault, expect_ready};
 
-/// A disk with a log on it. The simulator opens the log, lets the power fail, and opens it again.
+/// A simulated disk with a real log on it. The simulator opens the log, cuts the power, and opens the log again.
 ///
-/// The log must do all its work in the call that asks for it, in the same order each time: no threads, no waiting.
+/// The log must be deterministic and synchronous: it must do all its work in the calling thread, and never wait.
 pub trait Medium: fmt::Debug + 'static {
-    /// The log.
+    /// The log storage under test.
     type Log: LogStorage;
 
     /// Opens the log.
     ///
     /// # Errors
-    /// The log's refusal of the content.
+    /// The log refuses the contents of the disk.
     fn open(&mut self) -> Result<Self::Log, StorageError>;
 
-    /// The power will fail in the midst of the work: at the operation of the disk that comes after so many others.
+    /// Schedules a power loss for the disk operation that follows the next `operations` operations.
     fn let_power_fail_after(&mut self, operations: u64);
 
-    /// The power fails, if it has not already, and comes back.
+    /// Cuts the power, unless it has failed already, and restores it. Unsynced data may be lost.
     fn crash(&mut self);
 
-    /// The process is gone, and everything it held open; the power stays.
+    /// Kills the process, which closes its files. The disk keeps its power.
     fn kill(&mut self);
 
-    /// Causes a fault. Returns `false` if this disk does not support it.
+    /// Injects a fault. Returns false if this disk does not support the fault.
     fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
 
-    /// Cancels the planned faults.
+    /// Cancels all pending faults.
     fn calm(&mut self);
 }
 
-/// What was found when a log was opened.
+/// The contents of a log that was just opened.
 pub(crate) struct Opened {
     pub(crate) recovered: Recovered,
     pub(crate) entries: Vec<Entry>,
     pub(crate) snapshot: Option<(SnapshotMark, Bytes)>,
 }
 
-/// A medium with the log on it, as the simulator uses it.
+/// An object-safe wrapper of a [`Medium`] and its open log.
 pub(crate) trait Backing: fmt::Debug {
     fn open(&mut self, identity: &Identity) -> Result<Opened, StorageError>;
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError>;
-    /// Does what was submitted.
+    /// Performs the submitted writes. Returns the last durable write, if the log reports any.
     fn work(&mut self) -> Result<Option<WriteSeq>, StorageError>;
     fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
     fn keep(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError>;
     fn crash(&mut self, random: &mut Random);
-    /// The process ends in order, and closes its files.
+    /// Closes the log, as at a clean shutdown.
     fn close(&mut self);
     fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
     fn calm(&mut self);
 }
 
-/// The one implementation.
+/// The only implementation of [`Backing`].
 pub(crate) struct OnMedium<M: Medium> {
     pub(crate) medium: M,
     pub(crate) log: Option<M::Log>,
@@ -123,7 +123,7 @@ impl<M: Medium> Backing for OnMedium<M> {
 
     fn crash(&mut self, random: &mut Random) {
         self.medium.let_power_fail_after(random.below(6));
-        drop(self.work()); // in the midst of which the power fails
+        drop(self.work()); // the power fails during these writes
         self.medium.crash();
         self.log = None;
     }

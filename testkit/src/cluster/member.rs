@@ -1,4 +1,4 @@
-//! [`Member`]: one simulated node: a real replica and a real applier, on a simulated disk and clock.
+//! [`Member`]: one simulated node, with a real replica and a real applier on a simulated disk and clock.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,39 +14,39 @@ use super::machine::Ledger;
 use super::parts;
 use crate::Random;
 
-/// The number of a client's operation. It is the ticket of the proposal or read.
+/// The number of a client's operation. It is also the ticket of the proposal or read.
 pub(crate) type OpId = u64;
 
-/// So often there is a new version of the state machine.
+/// Interval at which a new version of the state machine is released.
 const VERSION_EVERY_NANOS: u64 = 5_000_000_000;
 
-/// One simulated node: a whole replica with its state machine, whose outputs the simulator carries out after random delays. An
-/// [`EngineMember`](crate::protocol::EngineMember) is an engine alone.
+/// One simulated node: a replica with its state machine. The simulator executes the replica's outputs after random delays.
+/// For a bare engine, see [`EngineMember`](crate::protocol::EngineMember).
 #[derive(Debug)]
 pub struct Member<E: Engine> {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Counts its starts.
+    /// Number of starts so far.
     pub(crate) incarnation: u64,
-    /// What runs, while it runs.
+    /// The volatile state, or `None` while the node is down.
     pub(crate) running: Option<Running<E>>,
-    /// What survives.
+    /// The durable state.
     pub disk: Disk,
-    /// Until then the process is frozen.
+    /// End of the current pause.
     pub(crate) paused_until: Time,
-    /// Its disk was damaged beyond use, or it was removed and switched off for good: it never starts again.
+    /// Whether the node is permanently down: its disk is corrupt, or it was removed and shut down.
     pub(crate) lost: bool,
-    /// It has lost its disk, and got an empty one.
+    /// Whether the node's disk was replaced by an empty disk.
     pub(crate) wiped: bool,
-    /// Other members have refused its disk.
+    /// Whether other members have rejected the node's disk.
     pub(crate) refused: bool,
-    /// May be negative.
+    /// Offset of the wall clock from true time.
     pub(crate) wall_offset_ms: i64,
     drift_permille: u64,
     pub(crate) config: NodeConfig,
     engine: E::Options,
     initial_members: Membership,
-    /// The state that its state machine has at each start.
+    /// The initial state of the state machine at each start.
     pub(crate) given: Ledger,
     random: Random,
 }
@@ -58,18 +58,18 @@ pub(crate) struct ClockError {
     pub(crate) drift_permille: u64,
 }
 
-/// A node's volatile part.
+/// The volatile state of a node.
 #[derive(Debug)]
 pub(crate) struct Running<E: Engine> {
     pub(crate) replica: Replica<E, OpId, OpId>,
     pub(crate) applier: Applier<Ledger>,
-    /// Work handed over and not yet done.
+    /// The apply queue.
     pub(crate) apply: VecDeque<ApplyWork<OpId>>,
-    /// Snapshots coming in, by sender.
+    /// Partially received snapshots, by sender.
     pub(crate) receiving: BTreeMap<NodeId, (SnapshotMark, Vec<u8>)>,
-    /// The next wake-up that is queued.
+    /// Time of the next scheduled wake-up.
     pub(crate) wake_at: Time,
-    /// The engine's standing after the last step.
+    /// The engine status after the last step.
     pub(crate) standing: EngineStatus,
 }
 
@@ -103,27 +103,27 @@ impl<E: Engine> Member<E> {
         }
     }
 
-    /// Whether it is an initial member, rather than one that waits to be added.
+    /// Returns whether the node is an initial member, and not a spare that waits to be added.
     pub(crate) fn is_initial(&self) -> bool {
         !self.initial_members.voters().is_empty()
     }
 
-    /// Whether its disk holds this entry durably: in the log, or in a snapshot that covers it.
+    /// Returns whether the entry is durable on this node's disk, in the log or in a snapshot.
     pub(crate) fn holds(&self, index: Index, essence: (u32, u64)) -> bool {
         self.disk.image().covers(index, essence)
     }
 
-    /// Whether its disk holds this entry durably, or the one before did when it was lost.
+    /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it lost.
     pub(crate) fn has_held(&self, index: Index, essence: (u32, u64)) -> bool {
         self.disk.images().any(|image| image.covers(index, essence))
     }
 
-    /// The node's own monotonic clock at a moment of the simulation.
+    /// Converts simulated time to the node's drifting monotonic clock.
     pub(crate) fn local(&self, now: Time) -> Time {
         Time(now.0 + now.0 / 1000 * self.drift_permille)
     }
 
-    /// The moment of the simulation at which the node's own clock shows this, or just after.
+    /// Converts a reading of the node's monotonic clock to simulated time, rounded up.
     pub(crate) fn global(&self, local: Time) -> Time {
         if local == Time::MAX {
             return Time::MAX;
@@ -131,22 +131,22 @@ impl<E: Engine> Member<E> {
         Time(local.0 / (1000 + self.drift_permille) * 1000 + 1000)
     }
 
-    /// What a correct wall clock shows.
+    /// Returns the true wall time.
     pub(crate) const fn real(now: Time) -> LogTime {
         LogTime(1_700_000_000_000 + now.0 / 1_000_000)
     }
 
-    /// The node's wall clock.
+    /// Returns the reading of the node's wall clock.
     pub(crate) fn wall(&self, now: Time) -> LogTime {
         LogTime(Self::real(now).0.saturating_add_signed(self.wall_offset_ms))
     }
 
-    /// The log time of this node, while it runs.
+    /// Returns the node's log time, if the node is running and knows it.
     pub(crate) fn log_time(&self, now: Time) -> Option<LogTime> {
         self.running.as_ref()?.replica.log_time(self.local(now))
     }
 
-    /// Starts the node on what its disk holds. With a workload, its snapshot holds that state too.
+    /// Starts the node from its disk. If `has_workload`, the snapshot also contains the workload's state.
     pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), NoStart> {
         self.incarnation += 1;
         let wrong = |what: String| NoStart::Wrong(what);
@@ -156,7 +156,7 @@ impl<E: Engine> Member<E> {
             Identity { cluster, node: self.id, engine: E::NAME, store: StoreId::default(), incarnation };
         let recovered = self.disk.open(&identity)?;
         identity.store = recovered.store;
-        // A node that starts later runs the same program or a newer one.
+        // A later start runs the same version or a newer version.
         let version = (now.0 / VERSION_EVERY_NANOS) as u32;
         let begins =
             recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
@@ -190,22 +190,22 @@ impl<E: Engine> Member<E> {
         Ok(())
     }
 
-    /// The process is gone, and with it all that was not durable.
+    /// Simulates a power loss.
     pub(crate) fn crash(&mut self) {
         self.running = None;
         self.paused_until = Time::ZERO;
         self.disk.crash(&mut self.random);
     }
 
-    /// The process ends, and leaves its files as they are.
+    /// Ends the process, and leaves its files as they are.
     pub(crate) fn end(&mut self) {
         self.running = None;
         self.paused_until = Time::ZERO;
         self.disk.close();
     }
 
-    /// Engines recovered from what the disk holds now, and from what it held when it was lost: what this node
-    /// would remember after a power failure, and what it had promised before.
+    /// Returns engines recovered from the node's current disk and from the disk that it lost. They show what the node would know after a
+    /// power loss, and what it had promised earlier.
     pub(crate) fn remembered(&self) -> impl Iterator<Item = E> {
         self.disk.images().filter_map(|image| self.recovered(image.outline()))
     }
@@ -223,31 +223,31 @@ impl<E: Engine> Member<E> {
         E::recover(setup, &node::outline_of_engine(outline)?).ok()
     }
 
-    /// The store it runs on, while it runs.
+    /// Returns the id of the node's disk, while the node is running.
     pub(crate) fn store(&self) -> Option<StoreId> {
         self.running.as_ref().map(|running| running.replica.identity().store)
     }
 
-    /// Whether it has its vote again, with a disk that replaced a lost one.
+    /// Returns whether the node has a substitute disk and is a voter with that disk.
     pub(crate) fn votes_again(&self) -> bool {
         let votes =
             |members: &Membership| members.is_voter(self.id) && members.store(self.id) == self.store();
         self.disk.is_substitute && self.engine().is_some_and(|engine| votes(engine.membership()))
     }
 
-    /// The engine, while the node runs.
+    /// Returns the engine, or `None` while the node is down.
     pub fn engine(&self) -> Option<&E> {
         self.running.as_ref().map(|running| running.replica.engine())
     }
 
-    /// The state machine, while the node runs.
+    /// Returns the state machine, or `None` while the node is down.
     pub fn ledger(&self) -> Option<&Ledger> {
         self.running.as_ref().map(|running| running.applier.machine())
     }
 }
 
 impl<E: Engine> Member<E> {
-    /// The digest of the state, if exactly this much is applied.
+    /// Returns the digest of the state, if the applied index equals `index`.
     pub(crate) fn state_at(&self, index: Index) -> Option<u64> {
         let running = self.running.as_ref()?;
         (running.applier.applied() == index).then_some(running.applier.machine().digest)
@@ -255,10 +255,10 @@ impl<E: Engine> Member<E> {
 }
 
 impl<E: Engine> Running<E> {
-    /// Bytes of entries handed over and not yet applied, the newest not among them: it may exceed the budget.
+    /// Returns the bytes of the entries in the apply queue. The newest entry is excluded, because it may exceed the budget.
     pub(crate) fn apply_bytes(&self) -> usize {
         let bytes = |work: &ApplyWork<OpId>| match work {
-            // Entries that a snapshot covers are dropped when their turn comes.
+            // Entries that a restored snapshot covers will be skipped.
             ApplyWork::Entry { entry, .. } if entry.index > self.applier.applied() => {
                 Some(entry.record_len())
             }
@@ -267,7 +267,7 @@ impl<E: Engine> Running<E> {
         self.apply.iter().rev().filter_map(bytes).skip(1).sum()
     }
 
-    /// The snapshot of the state as it is.
+    /// Serializes a snapshot of the current state.
     pub(crate) fn snapshot(&self) -> Result<(SnapshotMark, Bytes), String> {
         let point = self.applier.snapshot().map_err(|failure| failure.0)?;
         let mark = point.mark.clone();
@@ -277,5 +277,5 @@ impl<E: Engine> Running<E> {
     }
 }
 
-/// The answer to a command.
+/// The response to a command.
 pub(crate) type Answer = <Ledger as StateMachine>::Response;

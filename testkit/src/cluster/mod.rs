@@ -1,6 +1,6 @@
 //! The state of a simulated cluster: members, their disks and state machines, and the requests of clients and operators.
 //!
-//! The [simulator](crate::simulator) changes it, and the [checkers](crate::checkers) read it. Users find it in the simulator's module.
+//! The [simulator](crate::simulator) changes this state, and the [checkers](crate::checkers) read it. The simulator's module re-exports the types.
 
 mod admin_requests;
 mod disk;
@@ -25,16 +25,16 @@ pub use crate::kernel::disk::DiskFault;
 pub use crate::kernel::image::Image;
 pub(crate) use crate::kernel::image::essence;
 
-/// A property that did not hold.
+/// A violation of a property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The property.
+    /// The name of the property.
     pub property: &'static str,
-    /// What was seen.
+    /// A description of the observed state.
     pub what: String,
 }
 
-/// The node's part of a snapshot, and the workload's.
+/// Splits a snapshot into the node's part and the workload's part.
 pub(crate) fn parts(snapshot: &[u8], has_workload: bool) -> (&[u8], &[u8]) {
     let both = snapshot.split_last_chunk().filter(|_| has_workload);
     let parts = both.and_then(|(both, length)| both.split_at_checked(u64::from_le_bytes(*length) as usize));

@@ -1,11 +1,11 @@
-//! [`Numbered`]: the requests of clients with sessions, and their answers.
+//! [`SessionRequests`]: the requests of clients with sessions, and their responses.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus_api::SessionId;
 
-/// The tickets, and the commands, of clients with sessions have this bit; others do not.
+/// The bit that marks the tickets and the commands of clients with sessions.
 pub(crate) const IN_SESSION: u64 = 1 << 63;
 
 /// All requests in sessions, by ticket.
@@ -20,26 +20,26 @@ pub struct Numbered {
 #[derive(Clone, Debug)]
 pub struct Request {
     pub(crate) client: u64,
-    /// The session; `None` for the request that opens one.
+    /// The session, or `None` for a request that opens a session.
     pub session: Option<SessionId>,
-    /// The number of the command in its session.
+    /// The sequence number of the command in its session.
     pub sequence: u64,
-    /// Its answer, encoded, if there is one.
+    /// The encoded response, once there is a response.
     pub answer: Option<Bytes>,
-    /// No client waits for it any more: the session has ended.
+    /// Whether the session has expired, so that no client waits for the response.
     pub ended: bool,
 }
 
-/// Commands of one session that are under way at one time.
+/// Maximum number of commands in flight in one session.
 const UNDER_WAY_MAX: usize = 3;
 
 impl Numbered {
-    /// The requests by their tickets, which are their commands' numbers, too.
+    /// Returns the requests with their tickets. A ticket is also the number of the request's command.
     pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
         self.requests.iter().map(|(ticket, request)| (*ticket, request))
     }
 
-    /// Whether no client waits for an answer.
+    /// Returns whether no client waits for a response.
     pub(crate) fn is_idle(&self) -> bool {
         self.requests.values().all(|request| request.answer.is_some() || request.ended)
     }

@@ -1,4 +1,4 @@
-//! [`crashing_log_storage`]: the power fails at every single operation of the disk. For storages that run on a simulated disk.
+//! [`crashing_log_storage`]: cuts the power at every single disk operation. For storages that can run on a simulated disk.
 
 use std::task::{Context, Poll, Waker};
 
@@ -11,14 +11,16 @@ use super::{Broken, insist, require};
 
 const SUITE: &str = "The suite of crashes";
 
-/// More operations than so many batches can need.
+/// An upper bound on the disk operations that the suite's batches need.
 const OPERATIONS_MAX: u64 = 20_000;
 
-/// Lets the power fail at every operation of the disk, and checks that the log is then atomic, durable and poisoned.
+/// Cuts the power at every disk operation in turn, and checks the guarantees Atomic, Durable and Poisoned.
 ///
-/// `fresh` makes a new, empty disk, and returns what opens the log on it. That is called with `Some(n)`: the power fails
-/// during the disk's `n`-th operation from now, which may still have happened or not; it and all that follow fail. And
-/// then with `None`: the power is back, all that was not synced is lost, and the disk works.
+/// `fresh` creates an empty disk, and returns a function that opens the log on that disk. The suite calls the function twice:
+///
+/// * With `Some(n)`, the power must fail during the `n`-th disk operation from now. That operation may or may not take effect. It and all
+/// later operations return errors.
+/// * With `None`, the power is back, all unsynced data is lost, and the disk works.
 ///
 /// ```
 /// # use consensus_api::{LogStorage, StorageError};
@@ -41,7 +43,7 @@ const OPERATIONS_MAX: u64 = 20_000;
 /// ```
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn crashing_log_storage<O, S>(fresh: impl FnMut() -> O)
 where
     O: FnMut(Option<u64>) -> Result<S, StorageError>,
@@ -50,10 +52,10 @@ where
     insist(crashes(fresh));
 }
 
-/// As [`crashing_log_storage`], and returns what is broken.
+/// Runs the checks of [`crashing_log_storage`], and returns a violation instead of panicking.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// The first violated guarantee.
 pub fn crashes<O, S>(mut fresh: impl FnMut() -> O) -> Result<(), Broken>
 where
     O: FnMut(Option<u64>) -> Result<S, StorageError>,
@@ -85,13 +87,13 @@ where
     Err(Broken::new(SUITE, format!("the power still failed in operation {OPERATIONS_MAX}")))
 }
 
-/// Writes until done or the power fails. Returns how many batches were reported durable, and whether that is all.
+/// Writes the batches until the power fails. Returns the number of batches reported durable, and whether all batches were written.
 fn run<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(usize, bool), Broken> {
     let Ok(mut log) = Driven::attach(log, DURABLE) else { return Ok((0, false)) };
     let mut numbers: Vec<WriteSeq> = Vec::new();
     for (at, batch) in batches.iter().enumerate() {
         let submitted = log.submit(batch.clone());
-        // Now one by one, now in groups.
+        // Alternates between single writes and pipelined writes.
         let settles = at % 5 < 2 || at + 1 == batches.len();
         let went_well = submitted.is_ok_and(|seq| {
             numbers.push(seq);
@@ -106,10 +108,10 @@ fn run<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(usize, bool), Broken
     Ok((batches.len(), true))
 }
 
-/// After a failure every later call fails.
+/// Checks that every call fails after a failed write.
 fn stays_poisoned<S: LogStorage>(log: &mut S, batch: &Batch) -> Result<(), Broken> {
     for seq in 1..=3 {
-        // The first refusal may have come from `submit`, and its cause may still have to be reported.
+        // The first error may have come from `submit`, so `poll_durable` may still have to report the cause.
         let poll = log.poll_durable(&mut Context::from_waker(Waker::noop()));
         require(matches!(poll, Poll::Ready(Err(_))), POISONED, || {
             format!("after a failed write, durability was polled for and it returned {poll:?}, not an error")

@@ -1,4 +1,4 @@
-//! [`Driven`]: a log under test, driven as a node would, and [`LogLocation`], where it is kept.
+//! [`Driven`]: drives a log under test as a node would. [`LogLocation`] opens and reopens that log.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use super::workload::identity;
 use super::{Broken, require};
 use crate::model::Model;
 
-/// How far the numbers of two batches are apart. They need not be neighbours.
+/// Difference between consecutive write sequence numbers. A log must not assume that they are contiguous.
 const SEQ_STEP: u64 = 3;
 
-/// How long a log may work at hints, which it need not report.
+/// Time that a log gets for writing lazy batches, which it need not report.
 const FOR_HINTS: Duration = Duration::from_millis(200);
 
-/// Where a log is kept: what opens it, and whether it can be opened twice.
+/// The location of a log: a function that opens the log, and whether the log can be reopened.
 pub(crate) struct LogLocation<O> {
     open: O,
     reopens: bool,
-    /// What a failure on the way breaks.
+    /// The guarantee that an unexpected error is reported under.
     promise: &'static str,
 }
 
@@ -35,7 +35,7 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
         Driven::attach((self.open)(), self.promise)
     }
 
-    /// Closes the log, if it is one that can be opened again, and opens it.
+    /// Closes and reopens the log. Returns a volatile log unchanged.
     pub(crate) fn again(&mut self, log: Driven<S>) -> Result<Driven<S>, Broken> {
         if !self.reopens {
             return Ok(log);
@@ -44,7 +44,7 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
         self.open()
     }
 
-    /// Compares the log with the model, as it is and after it was opened again.
+    /// Compares the log with the model, before and after reopening it.
     pub(crate) fn confirm(&mut self, mut log: Driven<S>, model: &Model) -> Result<Driven<S>, Broken> {
         log.settle()?;
         let difference = model.difference_of_entries(&log.entries()?);
@@ -60,14 +60,14 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     }
 }
 
-/// An attached log, and what is known of its writes.
+/// An attached log, with the sequence numbers of its writes.
 pub(crate) struct Driven<S> {
     log: S,
     promise: &'static str,
     pub(crate) store: StoreId,
     pub(crate) outline: LogSummary,
     submitted: WriteSeq,
-    /// The last batch that is more than hints: it must become durable without another.
+    /// The last batch that is not lazy. It must become durable without a further batch.
     owed: WriteSeq,
     durable: WriteSeq,
 }
@@ -90,7 +90,7 @@ impl<S: LogStorage> Driven<S> {
         })
     }
 
-    /// Hands in a batch.
+    /// Submits a batch.
     pub(crate) fn submit(&mut self, batch: Batch) -> Result<WriteSeq, Broken> {
         self.submitted.0 += SEQ_STEP;
         if !batch.is_lazy() {
@@ -101,7 +101,7 @@ impl<S: LogStorage> Driven<S> {
         Ok(self.submitted)
     }
 
-    /// Hands in a batch of these operations, in this order.
+    /// Submits one batch of these operations, and applies them to `model`.
     pub(crate) fn write(
         &mut self,
         ops: impl IntoIterator<Item = consensus_api::Op>,
@@ -112,7 +112,7 @@ impl<S: LogStorage> Driven<S> {
         self.submit(batch)
     }
 
-    /// Waits for the next report, and for its sense.
+    /// Waits for the next durability report, and checks its sequence number.
     pub(crate) fn next_durable(&mut self) -> Result<WriteSeq, Broken> {
         let report = wait(poll_fn(|cx| self.log.poll_durable(cx)));
         let report = report.and_then(|report| report.map_err(|error| error.to_string()));
@@ -135,7 +135,7 @@ impl<S: LogStorage> Driven<S> {
         Ok(())
     }
 
-    /// Waits until all that was handed in is durable; save for hints at the end, which may wait for what comes next.
+    /// Waits until all submitted batches are durable. Trailing lazy batches may stay pending.
     pub(crate) fn settle(&mut self) -> Result<(), Broken> {
         while self.durable < self.owed {
             self.next_durable()?;
@@ -143,7 +143,7 @@ impl<S: LogStorage> Driven<S> {
         Ok(())
     }
 
-    /// Waits until all is durable, and a while for hints at the end, whether they are reported or not.
+    /// Waits until all submitted batches are durable, and gives trailing lazy batches `LAZY_TIMEOUT` to be written.
     pub(crate) fn settle_with_hints(&mut self) -> Result<(), Broken> {
         self.settle()?;
         while self.durable < self.submitted {
@@ -156,33 +156,31 @@ impl<S: LogStorage> Driven<S> {
         Ok(())
     }
 
-    /// Everything that is durable as far as was reported.
+    /// Returns the last sequence number that was reported durable.
     pub(crate) fn durable(&self) -> WriteSeq {
         self.durable
     }
 
-    /// The storage itself.
     pub(crate) fn storage(&mut self) -> &mut S {
         &mut self.log
     }
 
-    /// A reader.
     pub(crate) fn reader(&self) -> S::Reader {
         self.log.reader()
     }
 
-    /// All entries.
+    /// Reads all entries.
     pub(crate) fn entries(&self) -> Result<Vec<Entry>, Broken> {
         self.read(0, u64::MAX, usize::MAX)
     }
 
-    /// The entries from `first` up to, and not including, `end`.
+    /// Reads the entries in `first..end`.
     pub(crate) fn read(&self, first: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, Broken> {
         read(&self.reader(), first, end, bytes_max).map_err(|what| Broken::new(self.promise, what))
     }
 }
 
-/// Reads in this thread.
+/// Reads the entries in `first..end`, blocking this thread.
 pub(crate) fn read(
     reader: &impl LogReader,
     first: u64,

@@ -1,5 +1,5 @@
-//! The promises of [`Engine`], one function each. They drive a [`Workbench`] by chance, through lost, late and repeated
-//! packets, crashes that lose what was not synced, and elections.
+//! Checks for the guarantees of [`Engine`], one function each. They drive a [`Workbench`] with random choices: lost, late and duplicated
+//! packets, crashes that lose unsynced writes, and elections.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -20,16 +20,16 @@ const EVERY_REQUEST_IS_ANSWERED: &str = "Engine promise 4 (Every request is answ
 const COMPLETE: &str = "Engine promise 5 (Complete)";
 const CHECKED: &str = "Engine promise 6 (Checked)";
 
-/// Seeds per promise, and choices per seed.
+/// Number of seeds per guarantee. Each seed makes `CHOICES` choices.
 const SEEDS: u64 = 12;
 const CHOICES: usize = 600;
-/// More packets than a settled cluster ever has.
+/// An upper bound on the packets that a cluster needs to settle.
 const PACKETS_MAX: usize = 50_000;
 
-/// All promises.
+/// Checks all guarantees.
 ///
 /// # Errors
-/// The first that is broken.
+/// The first violated guarantee.
 pub fn all<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     durable_before_speech::<E>(options)?;
     pure::<E>(options)?;
@@ -51,7 +51,7 @@ fn bounds(crashes_max: u64) -> Bounds {
     }
 }
 
-/// Makes random choices, and checks the cluster after each. A panic is a broken promise.
+/// Makes random choices, and calls `check` after each choice. A panic counts as a violation of `promise`.
 fn by_chance<E: Engine>(
     promise: &'static str,
     options: &E::Options,
@@ -78,8 +78,8 @@ fn by_chance<E: Engine>(
     Ok(())
 }
 
-/// Committed entries are on the disks of a majority, and so is the leader's round: if all nodes lost power now, no
-/// message would turn out to be wrong.
+/// Checks that committed entries and the leader's round are on the disks of a majority. If all nodes lost power, no sent message would
+/// turn out to be false.
 ///
 /// # Errors
 /// The entry or the vote that is not durable.
@@ -131,10 +131,10 @@ fn recover<E: Engine>(
     E::recover(setup, outline)
 }
 
-/// The same choices lead to the same state, and a clone does what the original does.
+/// Checks that the same choices lead to the same state, and that a clone behaves like the original.
 ///
 /// # Errors
-/// Where the two part.
+/// The choice after which the states differ.
 pub fn pure<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     for seed in 0..SEEDS {
         let mut benches = [0, 1].map(|_| Workbench::<E>::new(3, options.clone(), seed));
@@ -156,10 +156,10 @@ pub fn pure<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     Ok(())
 }
 
-/// What is committed never changes, on any member, whatever the network does.
+/// Checks that committed entries never change on any member, under all network faults.
 ///
 /// # Errors
-/// The law that did not hold.
+/// The violated invariant.
 pub fn safe_on_a_bad_network<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let mut committed = 0;
     by_chance::<E>(SAFE_ON_A_BAD_NETWORK, options, 0, |bench| {
@@ -171,11 +171,11 @@ pub fn safe_on_a_bad_network<E: Engine>(options: &E::Options) -> Result<(), Brok
     })
 }
 
-/// A proposal is accepted or refused in the step it comes in; what was accepted is committed once the network is whole;
-/// and a read is answered.
+/// Checks that a proposal is accepted or refused in the step that receives it, that an accepted proposal is committed on a healthy
+/// network, and that every read gets a response.
 ///
 /// # Errors
-/// The request without an answer.
+/// The request without a response.
 pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     for seed in 0..SEEDS {
         let mut bench = Workbench::<E>::new(3, options.clone(), seed);
@@ -205,7 +205,7 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
     Ok(())
 }
 
-/// Lets a node read, and time pass: the read is answered with an index that covers everything committed when it began.
+/// Reads on `node`, and checks that the read index covers all entries that were committed when the read began.
 fn read_sees_what_was_committed<E: Engine>(
     bench: &mut Workbench<E>,
     node: NodeId,
@@ -225,7 +225,7 @@ fn read_sees_what_was_committed<E: Engine>(
     })
 }
 
-/// Lets a healthy cluster run until a member takes proposals.
+/// Runs a healthy cluster until a member accepts proposals. Returns that member.
 fn settled<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken> {
     for _ in 0..200 {
         bench.pass(Duration::from_millis(100));
@@ -240,10 +240,10 @@ fn settled<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken> {
     Err(Broken::new(EVERY_REQUEST_IS_ANSWERED, "a healthy cluster has no leader after 20 s"))
 }
 
-/// The engine refuses the operations that it does not support, with a reason, and no others.
+/// Checks that the engine refuses exactly the operations that its capabilities exclude as unsupported.
 ///
 /// # Errors
-/// The operation.
+/// The operation with the wrong outcome.
 pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let initial_members = Membership::of_voters((1..=3).map(NodeId)).expect("a few members");
     let node = NodeId(1);
@@ -268,10 +268,10 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The invariants exist, and their functions return how many were checked.
+/// Checks that `check`, `check_step` and `check_cluster` each evaluate at least 1 invariant.
 ///
 /// # Errors
-/// The form that checks nothing.
+/// The function that evaluates no invariant.
 pub fn checked<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let mut bench = Workbench::<E>::new(3, options.clone(), 7);
     settled(&mut bench)?;

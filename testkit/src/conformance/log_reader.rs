@@ -1,4 +1,6 @@
-//! The promises of [`LogReader`](consensus_api::LogReader), one function each. They take `fresh` as those for the log do.
+//! Checks for the guarantees of [`LogReader`](consensus_api::LogReader), one function each.
+//!
+//! Each function takes `fresh`, which creates a new, empty location and returns a function that opens the log there.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -13,10 +15,10 @@ use crate::model::Model;
 const WHOLE_BATCHES: &str = "LogReader promise 1 (whole batches)";
 const BYTES_MAX: &str = "LogReader::read (bytes_max)";
 
-/// A read stops once its records reach the limit, returns at least one entry if there is any, and passes over holes.
+/// Checks that a read stops once its records reach the limit, returns at least 1 entry if there is any, and skips holes.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut model = Model::default();
     let mut open = fresh();
@@ -62,10 +64,10 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
     }
 }
 
-/// Promise 1 of the reader: it sees batches whole or not at all, and all that were reported durable before.
+/// Checks guarantee 1: a reader sees each batch completely or not at all, and sees all batches that were reported durable earlier.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     const ROUNDS: u64 = 60;
     let mut open = fresh();
@@ -104,7 +106,7 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() ->
     })
 }
 
-/// The round in which the four entries were written, which is at least `known`.
+/// Checks that all 4 entries are from one round, which is at least `known`. Returns that round.
 fn round_of(entries: &[Entry], known: u64) -> Result<u64, String> {
     let rounds: Vec<u64> = entries.iter().map(|entry| entry.generation.round).collect();
     let round = rounds.first().copied().unwrap_or(0);

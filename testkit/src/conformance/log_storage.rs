@@ -1,7 +1,7 @@
-//! The promises of [`LogStorage`], one function each; those of its reader are in [`log_reader`](super::log_reader).
+//! Checks for the guarantees of [`LogStorage`], one function each. The checks for its reader are in [`log_reader`](super::log_reader).
 //!
-//! Each takes `fresh`, which makes a new, empty place and returns what opens the log there. Whatever a function opens it
-//! drops before it opens again.
+//! Each function takes `fresh`, which creates a new, empty location and returns a function that opens the log there. A check drops a log
+//! before it reopens the log.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -23,10 +23,10 @@ const HOLES: &str = "LogStorage promise 7 (Holes)";
 const COMPACTED: &str = "LogStorage promise 8 (Compacted stays compacted)";
 const LAZY: &str = "LogStorage::submit (a batch of hints may be put off)";
 
-/// All promises that can be checked from outside, simple ones first, so that the message is about the cause.
+/// Checks all guarantees that are observable through the trait. Simple checks run first, so that the error points to the cause.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// The first violated guarantee.
 pub fn all<O: FnMut() -> S, S: LogStorage>(mut fresh: impl FnMut() -> O) -> Result<(), Broken> {
     let fresh = &mut fresh;
     durable(fresh)?;
@@ -37,10 +37,10 @@ pub fn all<O: FnMut() -> S, S: LogStorage>(mut fresh: impl FnMut() -> O) -> Resu
     any_sequence(fresh)
 }
 
-/// The promises that can be checked without opening the log again.
+/// Checks the guarantees that need no reopening of the log.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// The first violated guarantee.
 pub fn all_volatile<S: LogStorage>(mut make: impl FnMut() -> S) -> Result<(), Broken> {
     let mut fresh = || {
         let mut log = Some(make());
@@ -57,10 +57,10 @@ fn live<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O, reopens: 
     check_compacted(LogLocation::new(fresh(), reopens, COMPACTED))
 }
 
-/// Promise 5: a new log is empty; another cluster, node or engine is refused and does no harm; the store keeps its number.
+/// Checks guarantee 5: a new log is empty, and the store id is stable. Attaching for another cluster, node or engine fails and changes nothing.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut open = fresh();
     let mut log = Driven::attach(open(), ATTACHED)?;
@@ -97,10 +97,10 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -
     })
 }
 
-/// Promise 6: batches that overlap take effect in the order of submission, and are reported in that order.
+/// Checks guarantee 6: overlapping batches take effect in the order of submission, and are reported in that order.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn ordered<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     check_ordered(LogLocation::new(fresh(), true, ORDERED))
 }
@@ -124,10 +124,10 @@ fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> R
     place.confirm(log, &model).map(drop)
 }
 
-/// Promise 7: an entry is put wherever it is put, and removes nothing else.
+/// Checks guarantee 7: an entry can be put at any index, and removes no other entry.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn holes<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     check_holes(LogLocation::new(fresh(), true, HOLES))
 }
@@ -147,10 +147,10 @@ fn check_holes<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Res
     place.confirm(log, &model).map(drop)
 }
 
-/// Promise 8: what was compacted stays away, whatever is put, truncated or compacted afterwards.
+/// Checks guarantee 8: compacted entries never reappear, whatever is put, truncated or compacted later.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn compacted_stays_compacted<O: FnMut() -> S, S: LogStorage>(
     fresh: &mut impl FnMut() -> O,
 ) -> Result<(), Broken> {
@@ -180,10 +180,10 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) ->
     Ok(())
 }
 
-/// A batch of hints may be delayed, but delays nothing else, and is there after the log was closed properly.
+/// Checks that a lazy batch delays no other batch, and is present after a clean close. The lazy batch itself may be delayed.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut place = LogLocation::new(fresh(), true, LAZY);
     let mut model = Model::default();
@@ -194,7 +194,7 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     log = place.confirm(log, &model)?;
     log.write([Op::Watermark(Index(5))], &mut model)?;
     log.settle_with_hints()?;
-    // A lower one says nothing.
+    // A lower watermark has no effect.
     log.write([Op::Watermark(Index(3))], &mut model)?;
     log.settle_with_hints()?;
     log = place.again(log)?;
@@ -204,10 +204,10 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     })
 }
 
-/// Promise 2: whatever was reported durable is there when the log is opened again; here, batches of one operation.
+/// Checks guarantee 2: every batch that was reported durable is present after reopening. Uses batches of 1 operation.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn durable<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let appends = puts(1, 6, 1).chain([Op::HardState(Bytes::from_static(b"a vote"))]);
     let ops = appends.chain(puts(7, 8, 2)).chain([Op::SnapshotMark(mark(4, 1)), Op::TruncateFrom(Index(8))]);
@@ -215,10 +215,10 @@ pub fn durable<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) ->
     reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches)
 }
 
-/// Promise 1: a batch is there whole; here, one after the other, as an engine appends.
+/// Checks guarantee 1: a batch is present completely. Uses sequential appends, as an engine does.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn atomic<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let vote = |round: u64| Op::HardState(Bytes::from(vec![round as u8; 17]));
     let batch = |at: u64| puts(3 * at + 1, 3 * at + 3, at).chain([vote(at)]).collect();
@@ -226,11 +226,11 @@ pub fn atomic<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> 
     reopen_after_each(&mut LogLocation::new(fresh(), true, ATOMIC), &batches)
 }
 
-/// Promises 1, 2, 6, 7 and 8 at once: whatever engines may write, in long sequences, opened again after each prefix:
-/// written with a pause after each batch, and written without any.
+/// Checks guarantees 1, 2, 6, 7 and 8 with long random sequences of all operations, and reopens the log after each prefix. The batches are
+/// written once one at a time, and once pipelined.
 ///
 /// # Errors
-/// How one of them is broken.
+/// A description of the violation.
 pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches(1, 40))?;
     let batches = batches(2, 20);
@@ -268,7 +268,7 @@ fn require_new<S: LogStorage>(log: &Driven<S>) -> Result<(), Broken> {
     })
 }
 
-/// The log must hold the first so many of the batches, and at least `durable`: else says which promise that breaks.
+/// Checks that the log contains a prefix of `batches`, of at least `durable` batches. Returns the length of the prefix.
 pub(crate) fn diagnose<S: LogStorage>(
     log: &Driven<S>,
     batches: &[Batch],

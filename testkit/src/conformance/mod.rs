@@ -1,23 +1,23 @@
-//! Suites for authors of engines, storages, transports and state machines: one call proves that yours keeps the promises of its trait.
+//! Conformance suites for engines, storages, transports and state machines. One call checks an implementation against the guarantees of its trait.
 //!
 //! ```
 //! use quorate_testkit::conformance;
 //! use node::{LocalNetwork, MemoryLog};
 //!
-//! // A log that outlives its process. `fresh` makes a new place; what it returns opens the log there, again and again:
+//! // A durable log. The closure creates a new location, and returns a function that opens the log there, any number of times:
 //! //     conformance::log_storage(|| {
-//! //         let folder = tempfile::tempdir().unwrap();
-//! //         move || MyLog::open(folder.path())
+//! //         let directory = tempfile::tempdir().unwrap();
+//! //         move || MyLog::open(directory.path())
 //! //     });
-//! // The same, with the same closure, for the snapshots beside it: `conformance::snapshot_storage`.
+//! // `conformance::snapshot_storage` takes the same closure, and checks the log's snapshot storage.
 //!
-//! // One that does not outlive it:
+//! // A volatile log:
 //! # fn in_your_tests() {
 //! conformance::volatile_log_storage(MemoryLog::new);
 //! conformance::volatile_snapshot_storage(MemoryLog::new);
 //! # }
 //!
-//! // A transport, in whatever runtime it needs: three ends, of the nodes 1, 2 and 3, not attached yet.
+//! // A transport, in the runtime that it needs. The closure returns the unattached transports of nodes 1, 2 and 3.
 //! # async fn in_your_runtime() {
 //! conformance::transport(async || {
 //!     let network = LocalNetwork::new();
@@ -27,29 +27,28 @@
 //! # }
 //! ```
 //!
-//! Each call panics with one line that names the promise that was broken and what was seen:
+//! A call that fails panics with one line, which names the violated guarantee (a "promise" in the message) and the observation:
 //!
 //! ```text
 //! LogStorage promise 2 (Durable): batch 3 of 3 was reported durable and is not there when the log is opened again
 //! ```
 //!
-//! # One function per promise
+//! # Running single checks
 //!
-//! Each promise has a function of its name, in [`engine`](mod@engine), [`state_machine`](mod@state_machine),
-//! [`log_storage`](mod@log_storage), [`log_reader`],
-//! [`snapshot_storage`](mod@snapshot_storage) and [`transport`](mod@transport); they return
-//! [`Broken`] instead of panicking. While you write a backend, run the one that you are at.
+//! Each guarantee has its own function in [`engine`](mod@engine), [`state_machine`](mod@state_machine), [`log_storage`](mod@log_storage),
+//! [`log_reader`], [`snapshot_storage`](mod@snapshot_storage) or [`transport`](mod@transport). These functions return [`Broken`] instead of
+//! panicking. Use them to test one guarantee at a time while you write a backend.
 //!
-//! # What reopening proves, and what not
+//! # Limits
 //!
-//! [`log_storage`](fn@log_storage) drops the log and opens it again after every prefix of a generated sequence of batches, and compares it
-//! with a model that uses no files. That finds what is never written, or not read back. It does not find a missing sync: what the process
-//! wrote is there as long as the machine runs. If you have a disk that can lose what was not synced (a simulated one),
-//! [`crashing_log_storage`] lets its power fail at every single operation. No suite can damage your files ([`LogStorage`] promise 4,
-//! [`SnapshotStorage`](consensus_api::SnapshotStorage) promise 3): test that yourself.
+//! [`log_storage`](fn@log_storage) drops and reopens the log after every prefix of a generated sequence of batches, and compares the log with
+//! an in-memory model. That detects data that is never written or never read back. It does not detect a missing sync, because written data
+//! stays visible while the machine runs. If you have a simulated disk that can lose unsynced data, [`crashing_log_storage`] cuts its power at
+//! every single operation. No suite can corrupt your files, so test [`LogStorage`] guarantee 4 and
+//! [`SnapshotStorage`](consensus_api::SnapshotStorage) guarantee 3 yourself.
 //!
-//! The suites need no runtime. They poll with a waker, and wait [ten seconds](waiting::PATIENCE) for what must come:
-//! a backend that forgets to wake its owner fails them too.
+//! The suites need no runtime. They poll with a waker, and time out after [10 seconds](waiting::TIMEOUT). A backend that does not wake its
+//! caller therefore fails too.
 
 mod crashes;
 mod driven_log;
@@ -70,12 +69,12 @@ use consensus_api::{Engine, LogStorage, StateMachine, Transport};
 pub use crate::model::Model;
 pub use crashes::{crashes, crashing_log_storage};
 
-/// A promise was broken.
+/// A violation of a trait's guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Broken {
-    /// The trait, and the promise by its number and name.
+    /// The trait, and the number and name of the guarantee.
     pub promise: &'static str,
-    /// What was seen.
+    /// A description of the observed behaviour.
     pub what: String,
 }
 
@@ -93,7 +92,7 @@ impl fmt::Display for Broken {
 
 impl std::error::Error for Broken {}
 
-/// Fails unless this holds.
+/// Returns a violation of `promise` unless `holds`.
 pub(crate) fn require(
     holds: bool,
     promise: &'static str,
@@ -102,18 +101,18 @@ pub(crate) fn require(
     if holds { Ok(()) } else { Err(Broken::new(promise, what())) }
 }
 
-/// Panics with the promise that was broken, in one line.
+/// Panics with a one-line message if `result` is a violation.
 fn insist(result: Result<(), Broken>) {
     if let Err(broken) = result {
         panic!("{broken}");
     }
 }
 
-/// Checks all promises of a durable log. `fresh` makes a new, empty place, and returns what opens the log there; that is
-/// called again whenever the log before was dropped.
+/// Checks all guarantees of a durable log. `fresh` creates a new, empty location, and returns a function that opens the log there. That
+/// function is called again each time after the log was dropped.
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn log_storage<O, S>(fresh: impl FnMut() -> O)
 where
     O: FnMut() -> S,
@@ -122,18 +121,18 @@ where
     insist(log_storage::all(fresh));
 }
 
-/// Checks the promises of a log that is gone once it is dropped: all but those about opening it again.
+/// Checks the guarantees of a log that loses its contents when it is dropped: all except those about reopening.
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn volatile_log_storage<S: LogStorage>(make: impl FnMut() -> S) {
     insist(log_storage::all_volatile(make));
 }
 
-/// Checks all promises of the snapshots beside a durable log. `fresh` as for [`log_storage`](fn@log_storage).
+/// Checks all guarantees of a durable log's snapshot storage. `fresh` works as for [`log_storage`](fn@log_storage).
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn snapshot_storage<O, S>(fresh: impl FnMut() -> O)
 where
     O: FnMut() -> S,
@@ -142,36 +141,36 @@ where
     insist(snapshot_storage::all(fresh));
 }
 
-/// Checks the promises of the snapshots beside a log that is gone once it is dropped.
+/// Checks the guarantees of the snapshot storage of a log that loses its contents when it is dropped.
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn volatile_snapshot_storage<S: LogStorage>(make: impl FnMut() -> S) {
     insist(snapshot_storage::all_volatile(make));
 }
 
-/// Checks all promises of a transport. `make` makes the ends of the nodes 1, 2 and 3, in this order, which can reach each
-/// other and are not attached yet. It is called once per promise.
+/// Checks all guarantees of a transport. `make` returns the unattached transports of nodes 1, 2 and 3, in this order, which must be able to
+/// reach each other. It is called at least once for each guarantee.
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub async fn transport<T: Transport>(make: impl AsyncFnMut() -> [T; 3]) {
     insist(transport::all(make).await);
 }
 
-/// Checks all promises of an engine with these options, on a cluster of three.
+/// Checks all guarantees of an engine with these options, on a cluster of 3 members.
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn engine<E: Engine>(options: &E::Options) {
     insist(engine::all::<E>(options));
 }
 
-/// Checks all promises of a state machine. `make` makes an initial one, and `commands` are applied to it: take as many as your code needs
-/// for full coverage.
+/// Checks all guarantees of a state machine. `make` returns the initial state. `commands` returns the commands to apply, which should cover
+/// all of your code.
 ///
 /// # Panics
-/// With the promise that is broken.
+/// If a guarantee is violated.
 pub fn state_machine<S: StateMachine>(make: impl Fn() -> S, commands: impl Fn() -> Vec<S::Command>) {
     insist(state_machine::all(make, commands));
 }

@@ -1,6 +1,7 @@
-//! The promises of [`SnapshotStorage`], one function each.
+//! Checks for the guarantees of [`SnapshotStorage`], one function each.
 //!
-//! Each takes `fresh`, as the functions for the log do: snapshots are kept beside a log and reached through it.
+//! A snapshot storage is obtained from a log. So each function takes `fresh`, which creates a new, empty location and returns a function
+//! that opens the log there.
 
 use bytes::Bytes;
 use consensus_api::{
@@ -18,18 +19,18 @@ const READER_STAYS_WHOLE: &str = "SnapshotStorage promise 4 (A reader stays whol
 const GONE_ON_WITH: &str = "SnapshotStorage promise 5 (Gone on with as it was)";
 const READ_AT: &str = "SnapshotReader::read_at (bounds)";
 
-/// All promises that can be checked from outside.
+/// Checks all guarantees that are observable through the trait.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// The first violated guarantee.
 pub fn all<O: FnMut() -> S, S: LogStorage>(mut fresh: impl FnMut() -> O) -> Result<(), Broken> {
     check_all(&mut fresh, true)
 }
 
-/// The promises that can be checked without opening the storage again.
+/// Checks the guarantees that need no reopening of the storage.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// The first violated guarantee.
 pub fn all_volatile<S: LogStorage>(mut make: impl FnMut() -> S) -> Result<(), Broken> {
     let mut fresh = || {
         let mut log = Some(make());
@@ -49,11 +50,11 @@ fn check_all<O: FnMut() -> S, S: LogStorage>(
     a_reader_stays_whole(fresh)
 }
 
-/// An open log and its snapshots.
+/// A snapshot storage under test, and the open log that it belongs to.
 struct Shelf<S> {
     promise: &'static str,
     storage: Box<dyn SnapshotStorage>,
-    /// Last, so that the snapshots are let go of first.
+    /// Declared last, so that the snapshot storage is dropped first.
     _log: S,
 }
 
@@ -68,19 +69,19 @@ impl<S: LogStorage> Shelf<S> {
         Ok(Self { promise, storage, _log: log })
     }
 
-    /// The outcome of a call, and the promise it breaks if it failed.
+    /// Converts an error or a timeout of the call named `what` into a violation.
     fn done<T>(&self, what: &str, outcome: Result<Result<T, StorageError>, String>) -> Result<T, Broken> {
         let outcome = outcome.and_then(|outcome| outcome.map_err(|error| error.to_string()));
         outcome.map_err(|problem| Broken::new(self.promise, format!("{what}: {problem}")))
     }
 
-    /// Begins a snapshot of these bytes and writes them all, without finishing it.
+    /// Begins a snapshot and writes all of `bytes`, without finishing the snapshot.
     fn begin(&self, index: u64, bytes: &Bytes) -> Result<Writer, Broken> {
         let writer = self.done("begin", wait(self.storage.begin(&mark(index, 1))))?;
         self.append(writer, bytes, bytes.len())
     }
 
-    /// Receives these bytes from that disk up to `upto`, from wherever the storage says that it is.
+    /// Receives a snapshot from the disk `store`: writes `bytes` up to `upto`, starting at the offset at which the storage resumes.
     fn receive(&self, index: u64, store: u128, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
         let delivery =
             IncomingSnapshot { mark: mark(index, 1), store: StoreId(store), len: bytes.len() as u64 };
@@ -88,7 +89,7 @@ impl<S: LogStorage> Shelf<S> {
         self.append(writer, bytes, upto)
     }
 
-    /// Appends these bytes from where the writer is, up to `upto`.
+    /// Appends `bytes` from the writer's offset up to `upto`.
     fn append(&self, mut writer: Writer, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
         while (writer.len() as usize) < upto {
             let at = writer.len() as usize;
@@ -118,7 +119,7 @@ impl<S: LogStorage> Shelf<S> {
         latest.ok_or_else(|| Broken::new(self.promise, "a finished snapshot is not there"))
     }
 
-    /// The bytes from `from` on, in steps of at most `step`.
+    /// Reads from offset `from` to the end, in chunks of at most `step` bytes.
     fn read(&self, reader: &dyn SnapshotReader, from: u64, step: usize) -> Result<Vec<u8>, Broken> {
         let mut bytes = Vec::new();
         loop {
@@ -137,7 +138,7 @@ impl<S: LogStorage> Shelf<S> {
         }
     }
 
-    /// The newest one must be this.
+    /// Checks that the newest snapshot has this index and these bytes.
     fn expect(&self, when: &str, index: u64, bytes: &Bytes) -> Result<(), Broken> {
         let reader = self.newest()?;
         let found = reader.mark().index.0;
@@ -152,22 +153,22 @@ impl<S: LogStorage> Shelf<S> {
         })
     }
 
-    /// There must be none.
+    /// Checks that there is no snapshot.
     fn expect_none(&self, when: &str) -> Result<(), Broken> {
         let latest = self.latest()?.map(|reader| reader.mark().index);
         require(latest.is_none(), self.promise, || format!("{when}, there is a snapshot: {latest:?}"))
     }
 }
 
-/// Bytes that differ from snapshot to snapshot.
+/// Returns `len` bytes that depend on `seed`.
 fn contents(seed: u64, len: usize) -> Bytes {
     (0..len as u64).map(|at| (at.wrapping_mul(31) ^ (at >> 8) ^ seed) as u8).collect()
 }
 
-/// Promise 1: a snapshot that was not finished is not there, and leaves the one before; not even after a crash.
+/// Checks guarantee 1: an unfinished snapshot is invisible and leaves the previous snapshot intact, also after a crash.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn all_or_nothing<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     check_all_or_nothing(fresh(), true)
 }
@@ -188,7 +189,7 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bo
     drop(writer);
     shelf.expect("with a newer one abandoned", 5, &first)?;
     if reopens {
-        // What a crash leaves: a writer that never got to its end.
+        // Simulates a crash: the writer is neither finished nor dropped.
         std::mem::forget(shelf.begin(8, &second)?);
         drop(shelf);
         shelf = Shelf::open(open(), ALL_OR_NOTHING)?;
@@ -204,10 +205,10 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bo
     Ok(())
 }
 
-/// Promise 2: the newest is the one with the highest index, in whatever order they were finished.
+/// Checks guarantee 2: the newest snapshot is the snapshot with the highest index, in whatever order the snapshots were finished.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn newest_wins<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     check_newest_wins(fresh(), true)
 }
@@ -230,10 +231,10 @@ fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool)
     shelf.expect("after one of 300", 300, &contents(44, 64))
 }
 
-/// Promise 5: a resumed snapshot is the beginning of what was received before, of the same snapshot from the same disk.
+/// Checks guarantee 5: a resumed transfer continues only a prefix of the same snapshot from the same disk.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn gone_on_with<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     check_gone_on_with(fresh(), true)
 }
@@ -260,10 +261,10 @@ fn check_gone_on_with<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool
     shelf.expect("once one of the same mark was received from another disk", 8, &other)
 }
 
-/// Promise 4: an open snapshot can be read to its end, whichever snapshots are finished meanwhile.
+/// Checks guarantee 4: an open snapshot can be read to its end, even if newer snapshots are finished meanwhile.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     fresh: &mut impl FnMut() -> O,
 ) -> Result<(), Broken> {
@@ -285,10 +286,10 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     shelf.expect("with a reader of an older one open", 12, &contents(12, 50_000))
 }
 
-/// A read returns at most what was asked for, at least one byte before the end, and none at the end.
+/// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no bytes at the end.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub fn read_at<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut open = fresh();
     let shelf = Shelf::open(open(), READ_AT)?;

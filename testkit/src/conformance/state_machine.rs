@@ -1,5 +1,5 @@
-//! The promises of [`StateMachine`], one function each. Two machines are given the same commands, and compared by their
-//! answers and their snapshots.
+//! Checks for the guarantees of [`StateMachine`], one function each. They apply the same commands to 2 state machines, and compare the
+//! responses and the snapshots.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -12,10 +12,10 @@ const DETERMINISTIC: &str = "StateMachine promise 1 (Deterministic)";
 const TOTAL: &str = "StateMachine promise 2 (Total)";
 const RESTORABLE: &str = "StateMachine promise 3 (Restorable)";
 
-/// All promises, for machines that `make` makes and these commands: as many as your code needs for full coverage.
+/// Checks all guarantees. `make` returns the initial state. `commands` returns the commands to apply, which should cover all of your code.
 ///
 /// # Errors
-/// The first that is broken.
+/// The first violated guarantee.
 pub fn all<S: StateMachine>(
     make: impl Fn() -> S,
     commands: impl Fn() -> Vec<S::Command>,
@@ -25,7 +25,7 @@ pub fn all<S: StateMachine>(
     restorable(&make, &commands)
 }
 
-/// The position of the command at a place.
+/// Returns the apply context of the command with the number `place`. Each entry has 3 commands.
 fn position(place: usize) -> ApplyContext {
     ApplyContext {
         index: Index(place as u64 / 3 + 1),
@@ -64,10 +64,10 @@ fn image<S: StateMachine>(promise: &'static str, machine: &S) -> Result<Vec<u8>,
     Ok(bytes)
 }
 
-/// Two machines give the same answers to the same commands, and end in the same state.
+/// Checks that 2 state machines return the same responses to the same commands, and end in the same state.
 ///
 /// # Errors
-/// The command at which they part.
+/// The first command with different responses, or the difference of the final states.
 pub fn deterministic<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,
@@ -84,10 +84,10 @@ pub fn deterministic<S: StateMachine>(
     require(images.0 == images.1, DETERMINISTIC, || "the same commands lead to two states".to_owned())
 }
 
-/// Every command has an answer, which can be read back.
+/// Checks that every command returns a response that can be encoded and decoded.
 ///
 /// # Errors
-/// The command without one.
+/// The command that failed or panicked.
 pub fn total<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,
@@ -99,10 +99,10 @@ pub fn total<S: StateMachine>(
     Ok(())
 }
 
-/// A snapshot taken after any command holds the state of that moment, and a machine restored from it continues as the original does.
+/// Checks that a snapshot is unaffected by later commands, and that a state machine restored from it behaves like the original.
 ///
 /// # Errors
-/// Where the two part.
+/// The first difference between the restored state machine and the original.
 pub fn restorable<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,

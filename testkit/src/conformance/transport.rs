@@ -1,7 +1,7 @@
-//! The promises of [`Transport`], one function each.
+//! Checks for the guarantees of [`Transport`], one function each.
 //!
-//! Each takes `make`, which makes the ends of the nodes 1, 2 and 3, not attached yet, and runs in whatever runtime it is called in. A
-//! transport may lose frames, so frames that must arrive are sent repeatedly.
+//! Each function takes `make`, which returns the unattached transports of nodes 1, 2 and 3, and runs in the caller's runtime. A transport
+//! may lose frames, so frames that must arrive are sent repeatedly.
 
 use std::time::Duration;
 
@@ -21,17 +21,17 @@ const LANES: &str = "Transport promise 4 (Lanes)";
 const STRANGERS: &str = "Transport promise 5 (Strangers are refused)";
 const UNKNOWN_PEER: &str = "Transport::send (a frame for an unknown peer is refused)";
 
-/// What a queue may take at most before it is called unbounded.
+/// Bytes that a queue may accept before it counts as unbounded.
 const QUEUE_BYTES_MAX: usize = 1 << 30;
-/// A frame that fills queues.
+/// Size of the frames that fill a queue, in bytes.
 const LARGE: usize = 1 << 20;
-/// How long the suite waits for frames that must not arrive.
+/// Time that the suite waits for frames that must not arrive.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// All promises.
+/// Checks all guarantees.
 ///
 /// # Errors
-/// The first promise that is broken.
+/// The first violated guarantee.
 pub async fn all<T: Transport>(mut make: impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     let make = &mut make;
     nothing_invented(make).await?;
@@ -47,10 +47,10 @@ fn cluster() -> [Identity; 3] {
     [1, 2, 3].map(identity_of)
 }
 
-/// Promise 1: a frame that arrives was sent by the peer that it names, both parts byte for byte; also empty and large ones.
+/// Checks guarantee 1: every received frame was sent by the peer that it names, with the same head and body. Covers empty and large frames.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &cluster(), NOTHING_INVENTED)?;
     for (from, to) in [(1, 2), (2, 1), (3, 2), (1, 3)] {
@@ -64,7 +64,7 @@ pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 
         let lane = [Lane::Control, Lane::Data, Lane::Bulk][at % 3];
         trio.deliver(1, 2, lane, Frame { head: part(head), body: part(body) }).await?;
     }
-    // From all sides at once.
+    // Now in several directions at once.
     for (from, to) in [(2, 1), (3, 2), (1, 3), (1, 2)] {
         for lane in [Lane::Bulk, Lane::Data, Lane::Control] {
             trio.must_send(from, to, lane, frame(&format!("{from} to {to}"), &format!("{lane:?}")))?;
@@ -73,10 +73,10 @@ pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 
     trio.until(SILENCE, |_| false).await.map(drop)
 }
 
-/// What a good transport does beyond the promise: on a link that holds, a lane keeps its order and loses nothing.
+/// Checks a recommended property beyond the guarantees: while a connection lasts, a lane keeps its order and loses no frame.
 ///
 /// # Errors
-/// How it falls short.
+/// A description of the violation.
 pub async fn order_within_a_lane<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     const COUNT: usize = 300;
     let mut trio = Trio::attach(make().await, &cluster(), ORDER)?;
@@ -108,10 +108,10 @@ pub async fn order_within_a_lane<T: Transport>(make: &mut impl AsyncFnMut() -> [
     Ok(())
 }
 
-/// Promise 4: a frame does not wait behind frames of a later lane.
+/// Checks guarantee 4: a frame does not wait behind the frames of a lane with lower priority.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     const COUNT: usize = 32;
     for (urgent, other) in
@@ -143,10 +143,10 @@ pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Resu
     Ok(())
 }
 
-/// A frame to a node without a known address is refused with that reason.
+/// Checks that sending to a node without a known address returns [`SendError::UnknownPeer`].
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub async fn unknown_peer<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &cluster(), UNKNOWN_PEER)?;
     trio.link(1, 2).await?;
@@ -156,10 +156,10 @@ pub async fn unknown_peer<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) 
     })
 }
 
-/// Promise 3: every lane's queue is bounded, and reports when it is full or a frame too large; after that the link continues to work.
+/// Checks guarantee 3: every lane's queue is bounded, and reports when it is full or a frame is too large. The link keeps working afterwards.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
         let mut trio = Trio::attach(make().await, &cluster(), BOUNDED)?;
@@ -168,7 +168,7 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
         if most < QUEUE_BYTES_MAX / 4 {
             let told =
                 trio.send(1, 2, lane, Frame { head: Bytes::new(), body: Bytes::from(vec![0; most + 1]) });
-            // It may be carried all the same: other members may make larger ones.
+            // The transport may accept the frame, because other members may have a higher limit.
             require(matches!(told, Ok(()) | Err(SendError::TooLarge)), BOUNDED, || {
                 format!("a frame of {} bytes, with {most} the most, was answered with {told:?}", most + 1)
             })?;
@@ -192,10 +192,10 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
     Ok(())
 }
 
-/// Promise 5: frames of another cluster or engine never arrive.
+/// Checks guarantee 5: frames from another cluster or engine never arrive.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub async fn strangers_are_refused<T: Transport>(
     make: &mut impl AsyncFnMut() -> [T; 3],
 ) -> Result<(), Broken> {
@@ -206,10 +206,10 @@ pub async fn strangers_are_refused<T: Transport>(
     Ok(())
 }
 
-/// Promise 5: the refusal is reported, with a reason.
+/// Checks guarantee 5: the rejection of another cluster or engine is reported, with a reason.
 ///
 /// # Errors
-/// How it is broken.
+/// A description of the violation.
 pub async fn refusals_are_reported<T: Transport>(
     make: &mut impl AsyncFnMut() -> [T; 3],
 ) -> Result<(), Broken> {
@@ -238,18 +238,18 @@ pub async fn refusals_are_told<T: Transport>(make: &mut impl AsyncFnMut() -> [T;
     refusals_are_reported(make).await
 }
 
-/// Three nodes of which no two belong together.
+/// Returns 3 identities, each pair of which differs in cluster or engine.
 fn strangers() -> [Identity; 3] {
     let [one, two, three] = cluster();
     let other = ClusterName::new("another").expect("a name of 7 bytes");
     [one, Identity { cluster: other, ..two }, Identity { engine: EngineName("another"), ..three }]
 }
 
-/// Each sends to each, and nothing may arrive.
+/// Sends frames between all nodes, and checks that no frame arrives.
 async fn knock<T: Transport>(trio: &mut Trio<T>) -> Result<(), Broken> {
     for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
         for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
-            // Whether it is taken is not the point.
+            // `send` may accept or reject the frame.
             let _ = trio.send(from, to, lane, frame("from a stranger", ""));
         }
     }

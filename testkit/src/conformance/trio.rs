@@ -1,4 +1,4 @@
-//! [`Trio`]: three ends of a transport under test, and all that was sent and has arrived.
+//! [`Trio`]: 3 transports under test, with a record of all frames sent and received.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -10,20 +10,20 @@ use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, Transpo
 use super::waiting::{PATIENCE, Ticker};
 use super::{Broken, require};
 
-/// How often something is sent again that has not arrived: a transport may lose it.
+/// Interval at which a frame is resent until it arrives. A transport may lose frames.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// Between two polls at most so much time is counted: they are [`Ticker`]'s few milliseconds apart.
+/// Maximum time that counts towards a timeout between 2 polls. [`Ticker`] causes a poll every few milliseconds.
 const STANDSTILL: Duration = Duration::from_millis(50);
 
 const NOTHING_INVENTED: &str = "Transport promise 1 (Nothing invented)";
 
-/// A frame of two short parts.
+/// Returns a frame with a short head and a short body.
 pub(crate) fn frame(head: &str, body: &str) -> Frame {
     Frame { head: Bytes::copy_from_slice(head.as_bytes()), body: Bytes::copy_from_slice(body.as_bytes()) }
 }
 
-/// One end: a node's transport, and what came out of it.
+/// One node's transport, and the events that it has reported.
 struct End<T> {
     transport: T,
     arrived: Vec<(NodeId, Frame)>,
@@ -31,10 +31,10 @@ struct End<T> {
     unreachable: usize,
 }
 
-/// The ends of the nodes 1, 2 and 3.
+/// The transports of nodes 1, 2 and 3.
 pub(crate) struct Trio<T> {
     ends: [End<T>; 3],
-    /// From, to, and what.
+    /// Sender, receiver and contents of every accepted frame.
     sent: Vec<(u64, u64, Frame)>,
     probes: usize,
     ticker: Ticker,
@@ -42,7 +42,7 @@ pub(crate) struct Trio<T> {
 }
 
 impl<T: Transport> Trio<T> {
-    /// Attaches the ends under these identities.
+    /// Attaches the transports under these identities.
     pub(crate) fn attach(
         ends: [T; 3],
         identities: &[Identity; 3],
@@ -63,12 +63,12 @@ impl<T: Transport> Trio<T> {
         &self.ends[node as usize - 1]
     }
 
-    /// The most bytes a frame of this node may have.
+    /// Returns the maximum frame size of a node's transport.
     pub(crate) fn frame_bytes_max(&self, node: u64) -> usize {
         self.end(node).transport.frame_bytes_max()
     }
 
-    /// Sends, and remembers that it was sent.
+    /// Sends a frame, and records it if the transport accepts it.
     pub(crate) fn send(&mut self, from: u64, to: u64, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let taken = self.ends[from as usize - 1].transport.send(NodeId(to), lane, frame.clone());
         if taken.is_ok() && !self.sent.contains(&(from, to, frame.clone())) {
@@ -77,8 +77,8 @@ impl<T: Transport> Trio<T> {
         taken
     }
 
-    /// As [`send`](Self::send), where there is no reason to refuse. A frame for a link that has broken meanwhile is lost, as
-    /// one is that was under way.
+    /// Sends a frame that the transport has no reason to reject. `Unreachable` is tolerated: the link may have broken, and the frame is then
+    /// lost like a frame in flight.
     pub(crate) fn must_send(&mut self, from: u64, to: u64, lane: Lane, frame: Frame) -> Result<(), Broken> {
         let bytes = frame.len();
         match self.send(from, to, lane, frame) {
@@ -90,28 +90,28 @@ impl<T: Transport> Trio<T> {
         }
     }
 
-    /// The frames that have come to `to` from `from`.
+    /// Returns the frames that `to` has received from `from`.
     pub(crate) fn arrived(&self, from: u64, to: u64) -> impl Iterator<Item = &Frame> {
         self.end(to).arrived.iter().filter(move |(by, _)| by.0 == from).map(|(_, frame)| frame)
     }
 
-    /// Everything that has come to `to`.
+    /// Returns the number of frames that `to` has received.
     pub(crate) fn arrivals(&self, to: u64) -> usize {
         self.end(to).arrived.len()
     }
 
-    /// The refusals that were reported to this node.
+    /// Returns the reasons of the rejections that were reported to `node`.
     pub(crate) fn refused(&self, node: u64) -> &[String] {
         &self.end(node).refused
     }
 
-    /// How often a peer was reported to this node as unreachable.
+    /// Returns the number of `Unreachable` events that were reported to `node`.
     pub(crate) fn unreachable(&self, node: u64) -> usize {
         self.end(node).unreachable
     }
 
-    /// Takes arrivals until the condition holds. Returns `false` if it does not within `patience`. Time in which this
-    /// process was stopped, or got no processor, does not count, because frames cannot arrive then.
+    /// Receives events until `holds` returns true. Returns false after `timeout`. Time in which this process was not scheduled does not count,
+    /// because no frame can arrive then.
     pub(crate) async fn until(
         &mut self,
         patience: Duration,
@@ -163,7 +163,7 @@ impl<T: Transport> Trio<T> {
         Ok(())
     }
 
-    /// Sends a frame again and again until it has arrived: a transport may lose it.
+    /// Resends a frame until it arrives.
     pub(crate) async fn deliver(
         &mut self,
         from: u64,
@@ -193,7 +193,7 @@ impl<T: Transport> Trio<T> {
         Err(Broken::new(self.promise, what))
     }
 
-    /// Waits until frames get from one to the other.
+    /// Waits until a frame from `from` reaches `to`.
     pub(crate) async fn link(&mut self, from: u64, to: u64) -> Result<(), Broken> {
         self.probes += 1;
         let probe = frame("probe", &format!("{} from {from} to {to}", self.probes));

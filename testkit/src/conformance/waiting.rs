@@ -1,4 +1,4 @@
-//! How the suites wait without a runtime: they park this thread, with a timeout.
+//! Waiting without a runtime: the suites park the current thread, with a timeout.
 
 use std::future::Future;
 use std::pin::pin;
@@ -7,10 +7,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-/// How long a suite waits for what must come.
+/// Time that a suite waits for an expected event.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How often a [`Ticker`] wakes.
+/// Interval at which a [`Ticker`] wakes its task.
 const TICK: Duration = Duration::from_millis(10);
 
 struct Unpark(Thread);
@@ -21,7 +21,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Runs a future to its end in this thread; `None` if that takes longer than `patience`.
+/// Blocks this thread on `future`. Returns `None` after `timeout`.
 pub(crate) fn wait_up_to<T>(patience: Duration, future: impl Future<Output = T>) -> Option<T> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let deadline = Instant::now() + patience;
@@ -38,17 +38,17 @@ pub(crate) fn wait_up_to<T>(patience: Duration, future: impl Future<Output = T>)
     }
 }
 
-/// Runs a future to its end in this thread, with [`PATIENCE`].
+/// Blocks this thread on `future`. Returns an error after [`TIMEOUT`].
 pub(crate) fn wait<T>(future: impl Future<Output = T>) -> Result<T, String> {
     wait_up_to(PATIENCE, future)
         .ok_or_else(|| format!("nothing came within {} s; was the waker woken?", PATIENCE.as_secs()))
 }
 
-/// Wakes a task of any runtime every few milliseconds, so that it can look at the clock.
+/// Wakes a task on any runtime every few milliseconds, so that the task can check its timeout.
 pub(crate) struct Ticker(Arc<Mutex<Option<Waker>>>);
 
 impl Ticker {
-    /// Starts its thread, which ends with it.
+    /// Starts the ticker's thread. The thread ends when the ticker is dropped.
     pub(crate) fn new() -> Self {
         let waker: Arc<Mutex<Option<Waker>>> = Arc::default();
         let weak: Weak<_> = Arc::downgrade(&waker);
@@ -62,7 +62,7 @@ impl Ticker {
         Self(waker)
     }
 
-    /// Wakes this task at the next tick.
+    /// Registers the current task to be woken at the next tick.
     pub(crate) fn remind(&self, cx: &Context<'_>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
     }

@@ -1,4 +1,4 @@
-//! What the suites write: entries, and sequences of batches with all operations that an engine may use.
+//! Test data for the suites: entries, and sequences of batches with all operations that an engine may use.
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
@@ -9,12 +9,12 @@ use consensus_api::{
 use crate::Random;
 use crate::model::Model;
 
-/// The node whose log it is.
+/// Returns the identity of the node that owns the log under test.
 pub(crate) fn identity() -> Identity {
     identity_of(1)
 }
 
-/// One of the three nodes of the suites' cluster.
+/// Returns the identity of a node in the suites' cluster.
 pub(crate) fn identity_of(node: u64) -> Identity {
     Identity {
         cluster: ClusterName::new("conformance").expect("a name of 11 bytes"),
@@ -25,7 +25,7 @@ pub(crate) fn identity_of(node: u64) -> Identity {
     }
 }
 
-/// An entry at `index`, accepted in `round`, with one command of so many bytes.
+/// Returns an entry at `index` in `round`, with 1 command of `bytes` bytes.
 pub(crate) fn entry(index: u64, round: u64, bytes: usize) -> Entry {
     let command: Vec<u8> = (0..bytes).map(|at| (at as u64 ^ index ^ (round << 3)) as u8).collect();
     let mut body = BytesMut::new();
@@ -42,24 +42,24 @@ fn placed(kind: EntryKind, count: u32, index: u64, round: u64, body: Bytes) -> E
     entry
 }
 
-/// The generation of a round.
+/// Returns the generation of `round`.
 pub(crate) fn generation(round: u64) -> Generation {
     Generation::new(round, NodeId(round % 3 + 1))
 }
 
-/// Entries `first ..= last` of one round, as operations.
+/// Returns the operations that put the entries `first..=last` in `round`.
 pub(crate) fn puts(first: u64, last: u64, round: u64) -> impl Iterator<Item = Op> {
     (first..=last).map(move |index| Op::Put(entry(index, round, 24)))
 }
 
-/// A snapshot's mark.
+/// Returns the mark of a snapshot up to `index`.
 pub(crate) fn mark(index: u64, round: u64) -> SnapshotMark {
     let membership = Membership::of_voters([1, 2, 3].map(NodeId)).expect("a few members");
     SnapshotMark { index: Index(index), generation: generation(round), membership }
 }
 
-/// Batches with puts, overwrites, holes, truncations, compactions, hard states, marks and watermarks, in an order that an
-/// engine might cause. Each makes a difference, so that none can go missing unseen.
+/// Generates batches with puts, overwrites, holes, truncations, compactions, hard states, snapshot marks and watermarks, in an order that
+/// an engine might produce. Each batch changes the log, so the loss of any batch is detected.
 pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     let mut generator = Generator { random: Random::new(seed), model: Model::default(), round: 1 };
     let mut batches = Vec::new();
@@ -76,7 +76,7 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
 
 struct Generator {
     random: Random,
-    /// The log as of the last batch. An operation need not fit to earlier ones in the same batch.
+    /// The log as of the last batch. An operation is generated without regard to earlier operations in its own batch.
     model: Model,
     round: u64,
 }
@@ -108,7 +108,7 @@ impl Generator {
         }
     }
 
-    /// A snapshot of what is there, and often the compaction that follows.
+    /// Returns a snapshot mark at a random entry, usually followed by a compaction.
     fn snapshot(&mut self) -> Vec<Op> {
         let there: Vec<_> =
             self.model.entries.values().map(|entry| (entry.index, entry.generation)).collect();

@@ -1,4 +1,4 @@
-//! [`Audited`]: a storage of groups beside a model of each of its logs. Whenever a log is opened, the two are compared.
+//! [`Audited`]: a group storage with a model of each of its logs. A log is compared with its model whenever it is opened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
@@ -16,11 +16,11 @@ use crate::kernel::disk::{Writes, expect_ready, is_valid_recovery};
 use crate::kernel::image::Image;
 use crate::shared::Shared;
 
-/// What the logs on one disk must hold.
+/// The models of all logs on one disk.
 #[derive(Default)]
 pub(super) struct Accounts {
     logs: BTreeMap<GroupId, Account>,
-    /// The ids of the logs whose removal was reported.
+    /// The ids of the logs whose removal has completed.
     removed: BTreeSet<StoreId>,
 }
 
@@ -28,12 +28,12 @@ pub(super) struct Accounts {
 struct Account {
     store: StoreId,
     writes: Writes,
-    /// Its removal has begun, so it may be gone.
+    /// Whether a removal has begun, so that the log may be gone.
     is_doomed: bool,
 }
 
 impl Accounts {
-    /// Whether a group's log has reported this entry durable, or a snapshot that covers it.
+    /// Returns whether the group's log has reported the entry at `index` durable, or a snapshot that covers it.
     pub(super) fn holds(&self, group: GroupId, index: Index) -> bool {
         self.logs.get(&group).is_some_and(|Account { writes: Writes { durable, .. }, .. }| {
             let mark = durable.outline().snapshot.as_ref();
@@ -41,12 +41,12 @@ impl Accounts {
         })
     }
 
-    /// The groups with a batch under way.
+    /// Returns the number of groups with a write in flight.
     fn writing(&self) -> usize {
         self.logs.values().filter(|log| log.writes.pending.iter().any(|(_, batch)| !batch.is_lazy())).count()
     }
 
-    /// A log was opened, and becomes the new account. Returns what is wrong with it.
+    /// Compares a newly opened log with its model, and resets the model to the log. Returns a description of any violation.
     fn compare(&mut self, group: GroupId, store: StoreId, found: Image) -> Option<String> {
         let writes = Writes { durable: found.clone(), ..Writes::default() };
         let known = self.logs.insert(group, Account { store, writes, is_doomed: false });
@@ -68,7 +68,7 @@ impl Accounts {
     }
 }
 
-/// The storage of one process, and what it needs to report to.
+/// The storage of one process, and the auditor that it reports to.
 pub(super) struct Audited<S> {
     pub(super) storage: S,
     pub(super) auditor: Auditor,
@@ -82,7 +82,7 @@ pub(super) struct Auditor {
 }
 
 impl Auditor {
-    /// Something in this process has ended or failed, which only a fault of its disk excuses.
+    /// Logs a failure in this process. The failure is a violation unless the disk had a fault.
     pub(super) fn excuse(&self, what: Arguments<'_>) {
         self.process.tell(what);
         if !self.process.may_disk_fail() {
@@ -120,7 +120,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
     }
 
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
-        // From here on it may exist.
+        // From now on the log may exist on the disk.
         self.auditor.accounts.lock().logs.entry(group).or_default();
         let timer = self.auditor.process.clock().timer();
         Ok(AuditedLog { log: self.storage.log(group)?, group, auditor: self.auditor.clone(), timer })
@@ -155,7 +155,7 @@ pub(super) struct AuditedLog<L> {
     log: L,
     group: GroupId,
     auditor: Auditor,
-    /// For the end of a stall.
+    /// Wakes the log's task at the end of a stall.
     timer: Box<dyn Timer>,
 }
 

@@ -1,4 +1,4 @@
-//! The end of a run: the faults are over, all groups must converge, and the histories are checked.
+//! The recovery phase: faults stop, all groups must converge, and the histories are checked.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use super::law::Law;
 use crate::cluster::Ledger;
 use crate::hosts::Task;
 
-/// How long the calm may take to bring every member a write, and to end the replacements.
+/// Timeout for each step of the recovery phase: completing the replacements, and a write or a read on every member.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(90);
 const RETRY: Duration = Duration::from_millis(100);
 
 impl<E: Engine> Cluster<E> {
-    /// Ends all faults, and checks what can be checked only then: convergence, answers, linearizability and rest. At last the power of all
-    /// machines fails, and their disks must hold everything.
+    /// Ends all faults, and checks convergence, responses, linearizability and quiescence. Then cuts the power of all machines, and checks that
+    /// the disks have lost nothing.
     pub fn finish(&mut self) {
         self.simulation.calm();
         let now = self.simulation.now();
@@ -46,7 +46,7 @@ impl<E: Engine> Cluster<E> {
         self.judge();
     }
 
-    /// Every member takes a write; after that all must hold the same.
+    /// Writes on every member, then reads every member's state and checks it against the history.
     fn converge(&mut self) {
         let mut places = Vec::new();
         for group in self.groups() {
@@ -67,7 +67,7 @@ impl<E: Engine> Cluster<E> {
         self.judge();
     }
 
-    /// Tries until a replica has taken a write, if `writes`, and has shown its state.
+    /// Spawns a task that returns a replica's state. If `writes`, the task writes first. It retries each request until the request succeeds.
     fn insist(&mut self, group: GroupId, node: NodeId, writes: bool) -> Task<Ledger> {
         self.simulation.spawn(node, move |service, process| async move {
             while writes && service.write(group, 0).await.is_err() {
@@ -82,7 +82,7 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Leaves the groups alone until all rest, or for long enough that the checkers object. Then the hosts' counts must be right.
+    /// Sends no requests until all groups are quiescent, or until the checkers would report a violation. Then checks the counts in each host's status.
     fn come_to_rest(&mut self) {
         let groups = self.groups();
         let rests = |cluster: &Self, group: &GroupId| {

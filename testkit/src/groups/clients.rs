@@ -1,4 +1,4 @@
-//! Clients: each makes one request at one replica, and adds what it is told to the group's history.
+//! Simulated clients. Each client sends one request to one replica, and adds the response to the group's history.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::cluster::Ledger;
 use crate::linearizability::Call;
 use crate::recording::Kind;
 
-/// How long after its deadline a request may be answered.
+/// Time by which a response may exceed the request timeout.
 const GRACE: Duration = Duration::from_millis(500);
 
 impl<E: Engine> Service<E> {
-    /// Writes a new command with so many bytes of padding.
+    /// Writes a new command with `bytes` bytes of padding.
     pub(super) async fn write(&self, group: GroupId, bytes: usize) -> Result<(), Error> {
         let (replica, process, record) =
             (self.replica(group).ok_or_else(absent)?, self.process(), &self.auditor.record);
@@ -40,7 +40,7 @@ impl<E: Engine> Service<E> {
         answer.map(drop)
     }
 
-    /// Reads the last write of every key, at a level that has to be linearizable.
+    /// Reads the last write of every key. `level` must be `Linearizable` or `Lease`.
     pub(super) async fn read(&self, group: GroupId, level: ReadLevel) -> Result<(), Error> {
         let (replica, invoked) = (self.replica(group).ok_or_else(absent)?, self.process().stamp());
         let latest =
@@ -54,13 +54,13 @@ impl<E: Engine> Service<E> {
         Ok(())
     }
 
-    /// The whole state, with every write that was answered.
+    /// Reads the whole state linearizably.
     pub(super) async fn ledger(&self, group: GroupId) -> Result<Ledger, Error> {
         self.answer(group, self.replica(group).ok_or_else(absent)?.read(|machine| machine.ledger.clone()))
             .await
     }
 
-    /// Waits for an answer, but not much longer than the request's deadline.
+    /// Waits for a response. Records a violation if none arrives within the request timeout plus `GRACE`.
     async fn answer<T>(
         &self,
         group: GroupId,
@@ -68,7 +68,7 @@ impl<E: Engine> Service<E> {
     ) -> Result<T, Error> {
         let (process, record, mut request) = (self.process(), &self.auditor.record, pin!(request));
         record.lock().group(group).busy_at = process.now();
-        // In two steps, for after a pause of the process the first has passed before the replica has had its turn.
+        // 2 separate timeouts: after a pause of the process, the first expires before the replica has been polled.
         for limit in [self.request_deadline, GRACE] {
             if let Some(answer) = process.timeout(limit, &mut request).await {
                 record.lock().group(group).busy_at = process.now();

@@ -1,4 +1,4 @@
-//! [`Cluster`]: simulated hosts with their groups, under the eyes of the checkers.
+//! [`Cluster`]: simulated hosts with their groups, polled by the checkers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,9 +18,9 @@ use crate::hosts::{Boot, Disk, Health, Simulation, Task, bundle};
 use crate::recording::{Event, Kind, Recording};
 use crate::shared::Shared;
 
-/// Hosts with groups on engine `E`. Time passes in its methods, which fail the run as soon as a [`Law`](super::Law) is broken.
+/// Simulated hosts with groups on engine `E`. The methods that advance time fail the run as soon as a [`Property`](super::Property) is violated.
 pub struct Cluster<E: Engine> {
-    /// For faults. Let time pass through the cluster, or the checkers see nothing.
+    /// The underlying simulation, for injecting faults. Advance time through the cluster's methods, because only they run the checkers.
     pub simulation: Simulation<Service<E>>,
     pub(super) plan: Plan,
     pub(super) record: Shared<Record>,
@@ -28,14 +28,14 @@ pub struct Cluster<E: Engine> {
     pub(super) timeout: Duration,
     pub(super) leaderships: BTreeMap<GroupId, Leadership>,
     views: BTreeMap<GroupId, View>,
-    /// The last one of each group.
+    /// The latest replacement in each group.
     pub(super) replacements: BTreeMap<GroupId, Replacement>,
     /// The group whose roles and commits a recording shows in the lanes of the nodes.
     recorded_group: Option<GroupId>,
 }
 
 impl<E: Engine> Cluster<E> {
-    /// Starts the plan's groups, with these options of the engine, on the disks that `disk` makes from seeds. It causes no fault.
+    /// Starts the plan's groups, and injects no fault. `disk` creates each machine's disk from a seed.
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
         let record = Shared::new(Record::new(&plan));
         let accounts: Vec<Shared<Accounts>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
@@ -62,49 +62,49 @@ impl<E: Engine> Cluster<E> {
         self.simulation.start_recording_with(recording, bundle::describe::<E::Message>);
     }
 
-    /// All groups.
+    /// Returns all groups.
     pub fn groups(&self) -> Vec<GroupId> {
         self.record.lock().groups.keys().copied().collect()
     }
 
-    /// The hosts that are to run a replica of a group.
+    /// Returns the hosts that should run a replica of `group`.
     pub fn members(&self, group: impl Into<GroupId>) -> Vec<NodeId> {
         self.record.lock().group(group.into()).places.keys().copied().collect()
     }
 
-    /// What the running replicas of a group showed at the checkers' last look.
+    /// Returns the state of the running replicas of `group` at the checkers' last poll.
     pub fn replicas(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, ReplicaView> {
         self.views.get(&group.into()).map(|view| view.replicas.clone()).unwrap_or_default()
     }
 
-    /// The leader of the highest generation at that look.
+    /// Returns the leader with the highest generation at the checkers' last poll.
     pub fn leader(&self, group: impl Into<GroupId>) -> Option<NodeId> {
         let leaders =
             self.views.get(&group.into())?.replicas.iter().filter(|(_, it)| it.role == Role::Leader);
         leaders.max_by_key(|(_, it)| it.generation).map(|(node, _)| *node)
     }
 
-    /// The commands in the state of each replica when it last applied one. Unlike a status, this never lags.
+    /// Returns the number of commands in each replica's state, as of its last applied command. Unlike a status, this number never lags.
     pub fn applied(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, usize> {
         self.record.lock().group(group.into()).applied.clone()
     }
 
-    /// How often a kind of event has occurred, by its name in [`Report::counts`](super::Report::counts).
+    /// Returns the number of hits of a coverage mark, named as in [`Report::counts`](super::Report::counts).
     pub fn count(&self, what: &str) -> u64 {
         self.record.lock().counts.get(what).copied().unwrap_or(0)
     }
 
-    /// The status of a replica, if it runs.
+    /// Returns the status of a replica, if the replica is running.
     pub fn status(&self, node: impl Into<NodeId>, group: impl Into<GroupId>) -> Option<Status> {
         Some(self.simulation.app(node)?.replica(group.into())?.status())
     }
 
-    /// Lets so much time pass.
+    /// Runs the simulation and the checkers for `duration`.
     pub fn run_for(&mut self, duration: Duration) {
         self.run_until(duration, |_| false);
     }
 
-    /// Lets time pass until `holds`, which is asked after each look, but for no longer than `limit`. Returns whether it holds.
+    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each poll of the checkers. Returns its last result.
     pub fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
         let end = self.simulation.now() + limit;
         loop {
@@ -120,7 +120,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Begins a write at a replica. Its result is how long it took.
+    /// Starts a write on a replica. The task returns the latency of the write.
     pub fn write(
         &mut self,
         node: impl Into<NodeId>,
@@ -133,7 +133,7 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Begins a client that makes so many writes at a replica, each as soon as the last is answered.
+    /// Starts a client that sends `writes` sequential writes to a replica.
     pub fn write_in_a_row(
         &mut self,
         node: impl Into<NodeId>,
@@ -149,7 +149,7 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Begins a read at a replica. The level must be a linearizable one.
+    /// Starts a read on a replica. `level` must be `Linearizable` or `Lease`.
     pub fn read(
         &mut self,
         node: impl Into<NodeId>,
@@ -160,13 +160,13 @@ impl<E: Engine> Cluster<E> {
         self.simulation.spawn(node, move |service, _| async move { service.read(group, level).await })
     }
 
-    /// Lets time pass until a task is over. `None` if it has died, or is not over within [`Setup::patience`](crate::hosts::Setup::patience).
+    /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds the timeout [`Setup::patience`](crate::hosts::Setup::patience).
     pub fn wait<T>(&mut self, task: Task<T>) -> Option<T> {
         self.run_until(self.plan.setup.patience, |_| task.is_over());
         task.take()
     }
 
-    /// Fails the run if a law is broken.
+    /// Fails the run if a property was violated.
     pub(super) fn judge(&self) {
         let breach = self.record.lock().breach.clone();
         if let Some((law, what)) = breach {
@@ -174,7 +174,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Checks all groups, and starts the replicas that should run and do not.
+    /// Checks all groups, and starts the replicas that should be running and are not.
     fn look(&mut self) {
         let simulation = &self.simulation;
         let host = |node| (node, (simulation.health(node), simulation.app(node)));
@@ -231,7 +231,7 @@ impl<E: Engine> Cluster<E> {
         view
     }
 
-    /// What a replica shows, if it runs. If it should and does not, it is started.
+    /// Returns the state of a running replica. Starts the replica if it is not running and `is_due`.
     fn tend(&mut self, service: &Service<E>, group: GroupId, is_due: bool) -> Option<ReplicaView> {
         let node = service.process().id();
         if let Some(replica) = service.replica(group) {

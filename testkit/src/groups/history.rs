@@ -1,4 +1,4 @@
-//! [`History`]: the commands that one group has applied, and what its clients were told.
+//! [`History`]: the commands that one group has applied, and the responses that its clients got.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::linearizability::{self, Call};
 
 type Breaches = Vec<(Law, String)>;
 
-/// Where a command was applied: its entry, and its place in that.
+/// The index of a command's entry, and the command's offset in that entry.
 pub(super) type Position = (u64, u32);
 
-/// What a client knows of its write.
+/// The outcome of a write, as its client knows it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outcome {
     Unknown,
@@ -23,20 +23,20 @@ pub(super) enum Outcome {
 
 #[derive(Default)]
 pub(super) struct History {
-    /// Each command, and the digest of the state after it, as the first replica applied them.
+    /// Each command, with the digest of the state after it, from the first replica that applied it.
     applied: Vec<(u64, u64)>,
-    /// When each write was asked for, and what became of it.
+    /// The invocation timestamp and the outcome of each write.
     writes: BTreeMap<u64, (u64, Outcome)>,
     reads: BTreeMap<u64, Vec<Call>>,
 }
 
-/// A command bears the number of its group.
+/// Returns the group that is encoded in the upper bits of a command.
 const fn group_of(command: u64) -> GroupId {
     GroupId((command >> 24) as u32)
 }
 
 impl History {
-    /// A command that no other write has.
+    /// Records the invocation of a write, and returns a unique command for it.
     pub(super) fn begin_write(&mut self, group: GroupId, invoked: u64) -> u64 {
         let command = u64::from(group.0) << 24 | self.writes.len() as u64;
         self.writes.insert(command, (invoked, Outcome::Unknown));
@@ -51,7 +51,7 @@ impl History {
         self.reads.entry(key).or_default().push(read);
     }
 
-    /// A replica has applied a command.
+    /// Checks a replica's state after it has applied `command`.
     pub(super) fn check_apply(
         &mut self,
         group: GroupId,
@@ -75,7 +75,7 @@ impl History {
         breaches
     }
 
-    /// A replica has restored a snapshot.
+    /// Checks a replica's state after it has restored a snapshot.
     pub(super) fn check_restore(&self, group: GroupId, node: NodeId, ledger: &Ledger) -> Breaches {
         let other = ledger.applied.keys().map(|command| group_of(*command)).find(|of| *of != group);
         let foreign =
@@ -99,7 +99,7 @@ impl History {
         }
     }
 
-    /// Compares the answers with a state that holds all of them.
+    /// Checks the outcomes of all writes against a state that must contain all acknowledged writes.
     pub(super) fn check_answers(&self, ledger: &Ledger) -> Breaches {
         let wrong = self.writes.iter().filter_map(|(command, (_, outcome))| {
             let found = ledger.applied.get(command);

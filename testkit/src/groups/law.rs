@@ -1,4 +1,4 @@
-//! [`Law`]: what must hold in every group.
+//! [`Property`]: the safety and liveness properties of every group.
 
 use std::fmt;
 
@@ -6,18 +6,18 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Law {
-    /// All replicas apply the same commands in the same order, each once, and a snapshot holds a state that they went through.
+    /// All replicas apply the same commands in the same order, each command once. A snapshot contains a state from that sequence.
     Agreement,
-    /// No command, snapshot or entry of one group shows in another.
+    /// No command, snapshot or entry of one group appears in another group.
     Isolation,
-    /// A write that was answered is in the final state, where it was said to be; one that was refused is not.
+    /// An acknowledged write is in the final state, at the position in its response. A rejected write is not in the final state.
     Answers,
     /// Writes, linearizable reads and lease reads are linearizable.
     Linearizability,
-    /// Every request is answered by its deadline.
+    /// Every request gets a response within its timeout.
     Deadlines,
-    /// A log that is opened again holds what it reported durable, and then a beginning of the other batches. A removed log stays removed,
-    /// and the next one has another id.
+    /// A reopened log contains all batches that it reported durable, followed by a prefix of the other batches. A removed log stays removed,
+    /// and its successor has another id.
     Disks,
     /// A replica applies only what its log has reported durable.
     Durability,
@@ -25,20 +25,21 @@ pub enum Law {
     Survival,
     /// A generation has at most one leader.
     Leaders,
-    /// Within two timeouts a quorum replaces a silent leader, whether the group rests or not; within six if its votes are split. Whoever reaches the leader follows it.
+    /// A quorum replaces an unresponsive leader within 2 timeouts, or within 6 after a split vote, whether or not the group is quiescent.
+    /// Every member that reaches the leader follows it.
     Failover,
-    /// Without faults and operators, a group keeps its leader, and no member ceases to follow it.
+    /// Without faults and admin requests, a group keeps its leader, and no member stops following that leader.
     Stability,
-    /// A replica rests only while its leader does, at the same generation and commit index, and can be heard.
+    /// A replica is quiescent only while its leader is reachable and quiescent, at the same generation and commit index.
     RestAgreement,
-    /// An idle group comes to rest, also beside a dead member.
+    /// An idle group quiesces, even if a member is down.
     Rest,
-    /// In the calm every member takes writes and reaches the same state, and the hosts count their replicas right.
+    /// In the recovery phase, every member accepts writes and reaches the same state, and each host's status counts its replicas correctly.
     Convergence,
 }
 
 impl Law {
-    /// All of them.
+    /// All properties.
     pub const ALL: [Self; 14] = [
         Self::Agreement,
         Self::Isolation,

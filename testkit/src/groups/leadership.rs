@@ -1,7 +1,7 @@
-//! [`Leadership`]: the laws of leaders and of rest, for one group.
+//! [`Leadership`]: checks the properties of leadership and quiescence for one group.
 //!
-//! Most are about time: something that is wrong must not stay so. Their clocks start again whenever the group's faults change, and stand
-//! while nothing can be expected.
+//! Most are liveness properties: a bad condition must end within a number of election timeouts. Their timers restart whenever the group's
+//! faults change, and do not run while the faults allow no progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,30 +11,30 @@ use consensus_api::{Capabilities, Generation, NodeId, Role};
 use super::law::Law;
 use super::view::{Fitness, ReplicaView, Situation, View};
 
-/// In timeouts: how long a quorum may be without a leader if it hears no other member, and if it does or its votes are split.
+/// Election timeouts for which a quorum may hold no election, if it reaches no other member.
 const FAILOVER_TIMEOUTS: u32 = 2;
 const ELECTIONS_TIMEOUTS: u32 = 6;
-/// How long a replica may rest on what is no longer true.
+/// Election timeouts for which a replica may stay quiescent on outdated information.
 const STALE_REST_TIMEOUTS: u32 = 1;
-/// How long an idle group may stay awake, and how long after a fault it may still change its leader.
+/// Election timeouts for which an idle group may stay active, and for which a group may still change its leader after a fault.
 const SETTLING_TIMEOUTS: u32 = 3;
 
-/// What is wrong for the moment, with a node or with all.
+/// A bad condition that is tolerated for a while: the property, the node (`None` for the quorum), and a description.
 type Symptom = (Law, Option<NodeId>, &'static str);
 
 pub(super) struct Leadership {
     capabilities: Capabilities,
     timeout: Duration,
-    /// Group 0 rests only beside other groups.
+    /// False for group 0, which quiesces only on hosts that have other groups.
     must_rest: bool,
     leaders: BTreeMap<Generation, NodeId>,
     situation: Situation,
     situation_since: Duration,
     clique: Option<Vec<NodeId>>,
-    /// The highest generation that the clique knows of, and since when.
+    /// The highest generation in `clique`, and the time at which it was first seen.
     newest: (Generation, Duration),
     symptoms: BTreeMap<Symptom, Duration>,
-    /// The members that have followed their leader since the situation has settled.
+    /// The members that have followed their leader since the faults last settled.
     followers: BTreeSet<NodeId>,
 }
 
@@ -54,7 +54,7 @@ impl Leadership {
         }
     }
 
-    /// An operator has done something that may change the leader.
+    /// Restarts the timers after an action that may change the leader.
     pub(super) fn disturb(&mut self) {
         self.situation = Situation::default();
     }
@@ -89,7 +89,7 @@ impl Leadership {
         let mut breaches = Vec::new();
         for (node, replica) in &view.replicas {
             if replica.role == Role::Leader {
-                // A term has one leader. Of ballots, each member has its own in every round.
+                // A Raft term has one leader. In Paxos, each member has its own ballot in every round.
                 let owner = if self.capabilities.holes { replica.generation.node } else { NodeId(0) };
                 let first =
                     *self.leaders.entry(Generation { node: owner, ..replica.generation }).or_insert(*node);
@@ -110,7 +110,7 @@ impl Leadership {
         breaches
     }
 
-    /// Notices an election, and whether there was a reason for it.
+    /// Detects an election, and reports it if no fault explains it.
     fn check_generation(&mut self, view: &View) -> Option<(Law, String)> {
         let clique = self.clique.as_ref()?;
         let newest = clique.iter().filter_map(|node| Some(view.replicas.get(node)?.generation)).max()?;
@@ -119,14 +119,14 @@ impl Leadership {
         }
         let was_led = self.symptoms.keys().all(|(law, ..)| *law != Law::Failover);
         let (before, _) = std::mem::replace(&mut self.newest, (newest, view.now));
-        // Votes were split, or the election is about to end.
+        // The votes were split, or the election is about to end.
         self.symptoms.remove(&NO_ELECTION);
         let has_settled = view.now > self.situation_since + self.timeout * SETTLING_TIMEOUTS;
         (was_led && has_settled && self.situation.is_alone(clique))
             .then(|| (Law::Stability, format!("generation {newest} follows {before} without a fault")))
     }
 
-    /// A member that loses a healthy leader would start an election, if the others let it.
+    /// Reports a follower that loses a healthy leader. That follower would start an election if the other members allowed it.
     fn check_followers(&mut self, view: &View) -> Option<(Law, String)> {
         let clique = self.clique.as_ref().filter(|clique| self.situation.is_alone(clique))?;
         let leads = |node: &NodeId| view.replicas.get(node).is_some_and(|it| it.role == Role::Leader);
@@ -141,7 +141,7 @@ impl Leadership {
         lost.map(|node| (Law::Stability, format!("node {node} has lost its leader without a fault")))
     }
 
-    /// The replicas that rest though they should not.
+    /// Returns the replicas that are quiescent and should not be, each with the election timeouts for which that is tolerated.
     fn stale_rests(&self, view: &View) -> Vec<(Symptom, u32)> {
         let situation = &self.situation;
         let why = |node: NodeId, replica: &ReplicaView| {
@@ -161,7 +161,7 @@ impl Leadership {
         stale.map(|(node, what)| ((Law::RestAgreement, Some(node), what), STALE_REST_TIMEOUTS)).collect()
     }
 
-    /// What has yet to happen: an election, that all follow, that all rest.
+    /// Returns the progress that is still due, each item with its limit in election timeouts: an election, following the leader, or quiescing.
     fn delays(&self, view: &View) -> Vec<(Symptom, u32)> {
         let (situation, Some(clique)) = (&self.situation, &self.clique) else { return Vec::new() };
         let is_alone = situation.is_alone(clique);

@@ -1,8 +1,8 @@
-//! Groups on simulated [`hosts`](crate::hosts): clients, an operator, and checkers of what can be seen from outside.
+//! Many groups on simulated [`hosts`](crate::hosts), with clients, an operator, and checkers of externally visible behaviour.
 //!
-//! [`run`] draws everything from a [`Plan`]: groups with different members, busy and idle stretches, faults of machines and of single
-//! replicas. Then comes a calm, in which all groups must converge and come to rest. A [`Cluster`] does the same under a script.
-//! Both check every [`Law`] all along.
+//! [`run`] executes a random [`Plan`]: groups with different members, busy and idle periods, and faults of machines and of single replicas.
+//! In the recovery phase that follows, all groups must converge and quiesce. A [`Cluster`] runs the same simulation under a script.
+//! Both check every [`Property`] continuously. [`shrink`] simplifies a failing plan, and [`run_recorded`] records a run for the HTML viewer.
 
 mod audit;
 mod calm;

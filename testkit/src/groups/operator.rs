@@ -1,4 +1,4 @@
-//! What an operator, or bad luck, does to the groups of a [`Cluster`].
+//! Group faults and operator actions on a [`Cluster`].
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::Random;
 use crate::hosts::{Health, Task};
 
 impl<E: Engine> Cluster<E> {
-    /// Founds a group. Its members start it at the next look.
+    /// Bootstraps a group. Its members start their replicas at the checkers' next poll.
     pub fn found(&mut self, group: impl Into<GroupId>, members: Vec<NodeId>) {
         let group = group.into();
         self.simulation.tell(format_args!("group {group} is founded by {members:?}"));
         self.record.lock().found(group, members);
     }
 
-    /// Shuts a replica down, or drops its handle. It is started again after so long, or in the calm.
+    /// Stops a replica: shuts it down if `shuts_down`, or else drops its handle. The replica restarts after `duration`, or in the recovery phase.
     pub fn stop(
         &mut self,
         node: impl Into<NodeId>,
@@ -36,7 +36,7 @@ impl<E: Engine> Cluster<E> {
         });
     }
 
-    /// A replica that is not running is not started for so long, or until the calm.
+    /// Prevents the start of a replica for `duration`, or until the recovery phase. A running replica is not affected.
     pub fn hold(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
         let (node, group, until) =
             (node.into(), group.into(), self.simulation.now().saturating_add(duration));
@@ -47,7 +47,7 @@ impl<E: Engine> Cluster<E> {
         self.disturb(group);
     }
 
-    /// The log of one replica reports nothing for so long.
+    /// Stalls the log of one replica: it reports no write as durable for `duration`.
     pub fn stall(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
         let (node, group, until) = (node.into(), group.into(), self.simulation.now() + duration);
         self.simulation.tell(format_args!("group {group}: the log of node {node} stalls for {duration:?}"));
@@ -56,7 +56,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Kills a process, and starts it as one that knows pulses, or not.
+    /// Kills a process and restarts it, with support for host heartbeats and quiescence if `quiesces`.
     pub fn restart_as(&mut self, node: impl Into<NodeId>, rests: bool) {
         let node = node.into();
         self.simulation
@@ -71,7 +71,7 @@ impl<E: Engine> Cluster<E> {
         self.simulation.start(node);
     }
 
-    /// Begins to transfer a group's leadership, from the replica on `node`.
+    /// Starts a leadership transfer, requested at the replica on `node`.
     pub fn transfer(
         &mut self,
         node: impl Into<NodeId>,
@@ -86,7 +86,7 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Removes a replica's log behind its group's back. The replica then starts again, empty.
+    /// Removes a replica's log without a membership change. The replica then restarts with an empty log.
     pub fn lose(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>) {
         let (node, group) = (node.into(), group.into());
         let place = self.record.lock().group(group).places.remove(&node);
@@ -99,8 +99,8 @@ impl<E: Engine> Cluster<E> {
         self.record.lock().group(group).places.extend(place.map(|place| (node, place)));
     }
 
-    /// Begins to replace a member: it is removed with its log, and `new` is added, which may be the same host. Returns `false` if the group
-    /// cannot bear that now, or the engine never.
+    /// Starts to replace a member: removes `old` with its log, and adds `new`, which may be the same host. Returns false if the group
+    /// cannot tolerate a replacement now, or the engine does not support membership changes.
     pub fn replace(
         &mut self,
         group: impl Into<GroupId>,
@@ -110,7 +110,7 @@ impl<E: Engine> Cluster<E> {
         self.begin_replacement(group.into(), old.into(), new.into(), Step::Leave)
     }
 
-    /// Whether a replacement is under way.
+    /// Returns whether a replacement is in progress.
     pub fn is_replacing(&self, group: impl Into<GroupId>) -> bool {
         self.replacements.get(&group.into()).is_some_and(|replacement| replacement.step != Step::Done)
     }
@@ -120,12 +120,12 @@ impl<E: Engine> Cluster<E> {
         let statuses = members.iter().filter_map(|node| self.status(*node, group));
         let store =
             statuses.max_by_key(|status| status.commit).and_then(|status| status.membership.store(old));
-        // The log of group 0 is removed only with its folder.
+        // The log of group 0 can be removed only together with its directory.
         let is_possible = E::CAPABILITIES.membership_change && group != GroupId::ZERO && members.len() >= 3;
         let is_founded = self.record.lock().group(group).unfounded.is_empty();
         let is_due =
             members.contains(&old) && (old == new || !members.contains(&new)) && !self.is_replacing(group);
-        // A replica that lags may know an earlier log of this host.
+        // A lagging replica may still have the id of an earlier log of this host.
         let is_current = |store: &_| !self.record.lock().former_stores.contains(store);
         let Some(store) = store.filter(|store| is_possible && is_founded && is_due && is_current(store))
         else {
@@ -142,7 +142,7 @@ impl<E: Engine> Cluster<E> {
         self.leaderships.entry(group).and_modify(super::leadership::Leadership::disturb);
     }
 
-    /// Causes one fault, and draws where.
+    /// Injects one group fault on a random replica. Half of the faults hit the leader.
     pub(super) fn inject(&mut self, fault: GroupFault, duration: Duration, chance: &mut Random) {
         let groups = self.groups();
         let Some(&group) = chance.pick(&groups) else { return };

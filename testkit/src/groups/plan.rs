@@ -10,32 +10,32 @@ use super::law::Law;
 use crate::Random;
 use crate::hosts::{Fault, Setup};
 
-/// What happens to one group, or what an operator does to a host.
+/// A fault of one group, or an operator's action on a host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum GroupFault {
-    /// A replica is shut down or dropped, and started again later, while its host goes on.
+    /// A replica is shut down or dropped, and started again later. Its host keeps running.
     Restart,
-    /// The log of one replica reports nothing for a while.
+    /// The log of one replica reports no write as durable for a while.
     Stall,
-    /// A host restarts with fewer groups, and starts the others later.
+    /// A host restarts with only some of its groups, and starts the other groups later.
     LateStart,
-    /// A host restarts as one that knows no pulses, or as one that does again.
+    /// A host restarts with or without support for host heartbeats, as in a rolling upgrade or downgrade.
     Version,
-    /// A replica is removed with its log, and added again on the same host or another.
+    /// A replica is removed with its log, and added again on the same host or on another host.
     Replace,
-    /// A replica's log is lost while it is a member. It starts empty; then it is replaced.
+    /// A member loses its log. It restarts empty, and is then replaced.
     Lose,
-    /// A new group is founded.
+    /// A new group is bootstrapped.
     Found,
     /// Leadership is transferred.
     Transfer,
-    /// A replica is asked for a snapshot.
+    /// A replica takes a snapshot on request.
     Snapshot,
 }
 
 impl GroupFault {
-    /// All kinds.
+    /// All kinds of group faults.
     pub const ALL: [Self; 9] = [
         Self::Restart,
         Self::Stall,
@@ -49,7 +49,7 @@ impl GroupFault {
     ];
 }
 
-/// All that a run depends on, besides the engine and the disk.
+/// All inputs of a run, except the engine and the disk.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Plan {
@@ -57,28 +57,28 @@ pub struct Plan {
     pub setup: Setup,
     /// The groups at the start, with their initial members.
     pub groups: BTreeMap<GroupId, Vec<NodeId>>,
-    /// The hosts that know no pulses at the start.
+    /// The hosts that start without support for host heartbeats. Their groups never quiesce.
     pub restless: Vec<NodeId>,
-    /// The options of all hosts, apart from whether they know pulses.
+    /// The configuration of all hosts. Support for host heartbeats is set per host instead.
     pub host_config: HostConfig,
-    /// The options of all groups.
+    /// The configuration of all groups.
     pub config: NodeConfig,
-    /// The kinds of faults that [`run`](super::run) draws from.
+    /// The kinds of machine faults that [`run`](super::run) draws from.
     pub faults: Vec<Fault>,
-    /// Likewise, for single groups.
+    /// The kinds of group faults that [`run`](super::run) draws from.
     pub group_faults: Vec<GroupFault>,
-    /// The mean time between two faults.
+    /// Mean interval between faults.
     pub gap: Duration,
-    /// How long faults come.
+    /// Duration of the fault phase.
     pub duration: Duration,
-    /// How often the checkers look at all replicas.
+    /// Interval at which the checkers poll all replicas.
     pub look_every: Duration,
-    /// If set, only this law is checked.
+    /// The only property to check. `None` checks all properties.
     pub watched_by: Option<Law>,
 }
 
 impl Plan {
-    /// Groups 1 to `groups`, each with all machines as members. No faults, and default options.
+    /// Returns a plan without faults and with default options. It has the groups 1 to `groups`, each with all machines as members.
     pub fn quiet(seed: u64, nodes: u64, groups: u32) -> Self {
         Self {
             setup: Setup::new(seed, nodes),
@@ -95,7 +95,9 @@ impl Plan {
         }
     }
 
-    /// Everything is drawn. Each run has only some kinds of faults, so that those which need peace between them get it.
+    /// Draws a plan from `seed`, with 3 to 5 machines and 1 to 64 groups. Most plans have at most 5 groups.
+    ///
+    /// Each plan enables only some kinds of faults, so that bugs that need fault-free periods can show.
     pub fn drawn(seed: u64) -> Self {
         let chance = &mut Random::new(seed).stream("plan", 0);
         let nodes = one_of(chance, [3, 3, 4, 5]);
@@ -139,7 +141,7 @@ pub(super) fn one_of<T: Copy, const N: usize>(chance: &mut Random, values: [T; N
     values[chance.below(N as u64) as usize]
 }
 
-/// Mostly three of the machines.
+/// Draws the members of a group, usually 3.
 pub(super) fn draw_members(chance: &mut Random, nodes: u64) -> Vec<NodeId> {
     let (mut members, size): (Vec<_>, _) =
         ((1..=nodes).map(NodeId).collect(), one_of(chance, [1, 2, 3, 3, 3, 3, 3, 4, 5]));

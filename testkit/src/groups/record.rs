@@ -1,4 +1,4 @@
-//! [`Record`]: what the operator has decided and what the checkers have seen. It outlasts every crash.
+//! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -11,7 +11,7 @@ use super::law::Law;
 use super::plan::Plan;
 use crate::kernel::coverage::{Counts, hit};
 
-/// A law that did not hold, and what was seen.
+/// A violated property, and the observed state.
 pub(super) type Breach = (Law, String);
 
 #[derive(Default)]
@@ -20,38 +20,37 @@ pub(super) struct Record {
     pub(super) breach: Option<Breach>,
     /// The group in which `breach` occurred, if it concerns a single group.
     pub(super) breach_group: Option<GroupId>,
-    /// How often each kind of event has occurred.
     pub(super) counts: Counts,
     pub(super) groups: BTreeMap<GroupId, Group>,
-    /// The logs of the members that an operator has begun to replace.
+    /// The log ids of the members that an operator has begun to replace.
     pub(super) former_stores: BTreeSet<StoreId>,
-    /// The hosts that will know no pulses when they next start.
+    /// The hosts that will start without support for host heartbeats.
     pub(super) restless: BTreeSet<NodeId>,
 }
 
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) founders: Vec<NodeId>,
-    /// The founders that have yet to show a committed entry.
+    /// The initial members that have not shown a committed entry yet.
     pub(super) unfounded: Vec<NodeId>,
-    /// The hosts that are to run a replica.
+    /// The hosts that should run a replica.
     pub(super) places: BTreeMap<NodeId, Place>,
     pub(super) history: History,
-    /// The commands in the state of each replica when it last applied one.
+    /// Number of commands in each replica's state, as of its last applied command.
     pub(super) applied: BTreeMap<NodeId, usize>,
-    /// When a request was last made or answered.
+    /// Time of the last request or response.
     pub(super) busy_at: Duration,
-    /// An operator is changing its members.
+    /// Whether an operator is changing the membership.
     pub(super) is_changing: bool,
 }
 
-/// How a host runs its replica of a group.
+/// The operator's settings for the replica of one group on one host.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Place {
     pub(super) joins: bool,
-    /// It is not started before.
+    /// The replica is not started before this time.
     pub(super) held_until: Duration,
-    /// Its log reports nothing before.
+    /// The replica's log reports no write as durable before this time.
     pub(super) stalled_until: Duration,
 }
 
@@ -81,7 +80,7 @@ impl Record {
         hit(&mut self.counts, what);
     }
 
-    /// Keeps the first breach of a law that is watched.
+    /// Records a violation, unless an earlier violation exists or the property is not being checked.
     pub(super) fn violate(&mut self, law: Law, what: impl Display) {
         if self.watched_by.is_none_or(|only| only == law) {
             self.breach.get_or_insert_with(|| (law, what.to_string()));

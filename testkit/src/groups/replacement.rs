@@ -1,5 +1,5 @@
-//! [`Replacement`]: an operator removes a replica with its log, and adds a new one. Any step may fail or end unknown, so each begins with
-//! a look at the members.
+//! [`Replacement`]: an operator removes a replica with its log, and adds a new replica. Any step may fail or have an unknown outcome, so each
+//! attempt first reads the membership.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use super::service::Service;
 use crate::hosts::{Simulation, Task};
 use crate::shared::Shared;
 
-/// The operator then asks another member.
+/// Timeout of one attempt. The next attempt goes to another member.
 const STEP_TIME_MAX: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What is to become of a group.
+/// The replacement to perform.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Goal {
     pub(super) group: GroupId,
     pub(super) old: NodeId,
-    /// The log by which the members know `old`.
+    /// The log id that the membership records for `old`.
     pub(super) store: StoreId,
     pub(super) new: NodeId,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
-    /// The old replica's log is removed behind the group's back. It starts again as it did before.
+    /// The old replica's log is removed without a membership change. The replica restarts with its earlier settings.
     Lose,
-    /// The group removes it.
+    /// The old replica is removed from the membership.
     Leave,
-    /// Its host removes its log.
+    /// The old replica's host removes the log.
     Wipe,
     /// The new replica becomes a learner, and then a voter.
     Join,
@@ -41,10 +41,10 @@ pub(super) enum Step {
 pub(super) struct Replacement {
     goal: Goal,
     pub(super) step: Step,
-    /// Yields whether the step is complete.
+    /// The current attempt. It returns whether the step is complete.
     task: Option<Task<bool>>,
     attempts: usize,
-    /// Where the old replica was before its log was lost.
+    /// The old replica's settings from before its log was lost.
     place: Option<Place>,
 }
 
@@ -53,7 +53,7 @@ impl Replacement {
         Self { goal, step, task: None, attempts: 0, place: None }
     }
 
-    /// Goes on, unless an attempt is under way.
+    /// Starts the next attempt, unless an attempt is in progress.
     pub(super) fn proceed<E: Engine>(
         &mut self,
         simulation: &mut Simulation<Service<E>>,
@@ -128,7 +128,7 @@ impl<E: Engine> Service<E> {
         } else if step == Step::Join && !members.is_voter(new) {
             replica.promote(new).await?;
         } else {
-            // Members show before they are committed. They are once a later write is.
+            // A membership is visible before it is committed. A later committed write proves that it is committed.
             self.write(group, 0).await?;
             return Ok(!members.is_joint() && replica.members().await? == members);
         }
@@ -137,7 +137,7 @@ impl<E: Engine> Service<E> {
 
     /// Stops a replica and removes its log.
     pub(super) async fn remove(&self, group: GroupId) -> Result<(), Error> {
-        // The handle stays until then, so that it is the host that stops the replica.
+        // Keep the handle until the removal ends, so that the host stops the replica, and not the drop of the handle.
         let _replica = self.release(group);
         self.host().remove(group).await
     }

@@ -1,4 +1,4 @@
-//! [`Service`]: the program of every process: a host, and the replicas that the operator has placed on it.
+//! [`Service`]: the program of every process. It runs a host, and the replicas that the operator has placed on that host.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,20 +16,20 @@ use crate::shared::Shared;
 
 pub(super) type Replica = Node<Machine, ()>;
 
-/// What a process of a [`Cluster`](super::Cluster) runs.
+/// The program that a process of a [`Cluster`](super::Cluster) runs: a host and its replicas.
 pub struct Service<E: Engine> {
     host: Host<(), E>,
     pub(super) rests: bool,
     pub(super) request_deadline: Duration,
     pub(super) auditor: Auditor,
     pub(super) replicas: Shared<BTreeMap<GroupId, Replica>>,
-    /// Of the last replica of each group that was told to stop.
+    /// For each group, the status of the last replica that was released.
     stopping: Shared<BTreeMap<GroupId, watch::Receiver<Status>>>,
     options: Shared<E::Options>,
 }
 
 impl<E: Engine> Service<E> {
-    /// The process's host.
+    /// Returns the process's host.
     pub const fn host(&self) -> &Host<(), E> {
         &self.host
     }
@@ -67,19 +67,19 @@ impl<E: Engine> Service<E> {
         self.replicas.lock().get(&group).cloned()
     }
 
-    /// Takes the service's handle of a replica, in order to stop it.
+    /// Takes the service's handle of a replica, so that the caller can stop the replica.
     pub(super) fn release(&self, group: GroupId) -> Option<Replica> {
         let replica = self.replicas.lock().remove(&group)?;
         self.stopping.lock().insert(group, replica.watch());
         Some(replica)
     }
 
-    /// Whether a replica that was released still runs.
+    /// Returns whether a released replica is still running.
     pub(super) fn is_stopping(&self, group: GroupId) -> bool {
         self.stopping.lock().get(&group).is_some_and(|status| status.borrow().stopped.is_none())
     }
 
-    /// Starts the replica of a group, if one is to run here now and none does.
+    /// Starts the replica of a group, if it should run on this host now and is not running.
     pub(super) fn start(&self, group: GroupId) -> Result<(), StartError> {
         let Auditor { process, record, accounts } = self.auditor.clone();
         let (node, founders) = (process.id(), record.lock().group(group).founders.clone());
@@ -93,7 +93,7 @@ impl<E: Engine> Service<E> {
         let builder = self.host.group(group, members, machine).engine_options(self.options.lock().clone());
         match if place.joins { builder.join() } else { builder }.start() {
             Ok(replica) => drop(self.replicas.lock().insert(group, replica)),
-            // The replica before it has not ended yet. The cluster asks again.
+            // The previous replica has not stopped yet. The cluster retries at its next poll.
             Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}
             Err(error) => return Err(error),
         }

@@ -1,4 +1,4 @@
-//! [`run`]: clients and faults by chance, and then the calm.
+//! [`run`]: random clients and the nemesis, followed by the recovery phase.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,34 +13,34 @@ use crate::Random;
 use crate::hosts::{Disk, Fault};
 use crate::recording::Recording;
 
-/// What a run did in which all laws held.
+/// Statistics of a run in which all properties held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Report {
     /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
     pub digest: u64,
-    /// The virtual time that has passed.
+    /// Simulated duration of the run.
     pub simulated: Duration,
-    /// How often each kind of event has occurred.
+    /// Number of hits of each coverage mark.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
-/// A run in which a law was broken, or something panicked.
+/// The failure of a run: a violated property or a panic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Failed {
-    /// The law; `None` after a panic.
+    /// The violated property, or `None` after a panic.
     pub law: Option<Law>,
     /// The group in which the property was violated, if the violation concerns a single group.
     pub group: Option<GroupId>,
-    /// The seed, what was seen, and the end of the journal.
+    /// The seed, the observed state, and the last lines of the journal.
     pub what: String,
 }
 
-/// Runs a plan on engine `E` with these options, on the disks that `disk` makes from seeds.
+/// Runs a plan on engine `E`. `disk` creates each machine's disk from a seed.
 ///
 /// # Errors
-/// What went wrong first.
+/// The first violation or panic.
 pub fn run<E: Engine, D: Disk>(
     plan: &Plan,
     disk: impl FnMut(u64) -> D,
@@ -65,15 +65,16 @@ pub fn run_recorded<E: Engine, D: Disk>(
     (result, cluster.simulation.take_recording().unwrap_or_default())
 }
 
-/// One fault in so many lasts for so many timeouts, and no other comes meanwhile. Only then do the laws of time have time to object.
+/// 1 in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other fault meanwhile. The liveness properties
+/// need such a stable period to detect a violation.
 const LASTING_ONE_IN: u64 = 6;
 const LASTING_TIMEOUTS: u32 = 4;
 
-/// A stretch of time in which a group's clients are equally busy.
+/// A period of constant load on one group.
 #[derive(Clone, Copy, Default)]
 struct Stretch {
     until: Duration,
-    /// They make a request in one round of so many; 0 if they are idle.
+    /// The clients send a request in 1 of this many rounds. 0 means that the group is idle.
     odds: u64,
     padding_bytes_max: u64,
 }
@@ -128,7 +129,7 @@ impl<E: Engine> Cluster<E> {
                 if let Some(mut chance) = self.simulation.admit_fault(faults) {
                     self.strike(lasts, &mut chance);
                 }
-                // Some come in quick succession.
+                // Some faults follow each other closely.
                 let micros =
                     faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> one_of(faults, [0, 0, 0, 0, 5]);
                 fault_at =
@@ -166,7 +167,7 @@ impl<E: Engine> Cluster<E> {
         if let Some(&fault) = of_machines.get(drawn) {
             let node = chance.between(1, self.plan.setup.nodes);
             self.simulation.inject_for(node, fault, duration);
-            // It may be over before the next look.
+            // The fault may end before the checkers' next poll.
             self.leaderships.values_mut().for_each(super::leadership::Leadership::disturb);
             let strikes_writes = matches!(
                 fault,
@@ -180,7 +181,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Each member of each group takes a write at once, so that a fault of a disk finds the batches of several.
+    /// Starts a write on every member of every group, so that a disk fault hits the batches of several groups.
     fn write_everywhere(&mut self, chance: &mut Random) {
         for group in self.groups() {
             for node in self.members(group) {

@@ -1,4 +1,4 @@
-//! [`View`]: one group at one moment, as an observer of all machines sees it.
+//! [`View`]: the state of one group at one moment, as seen by an observer of all machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,19 +7,19 @@ use std::time::Duration;
 use consensus_api::{Generation, Index, NodeId, Role};
 use node::Status;
 
-/// What a replica shows.
+/// The observable state of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ReplicaView {
-    /// Its role.
+    /// The replica's role.
     pub role: Role,
-    /// The highest generation that it knows of.
+    /// The highest generation that the replica knows.
     pub generation: Generation,
-    /// Whom it follows.
+    /// The leader that the replica knows.
     pub leader: Option<NodeId>,
-    /// Everything up to here is committed.
+    /// The commit index.
     pub commit: Index,
-    /// The generation in which it rests, if it does.
+    /// The generation in which the replica has quiesced, or `None` if it is active.
     pub resting: Option<Generation>,
 }
 
@@ -30,24 +30,24 @@ impl ReplicaView {
     }
 }
 
-/// What may be expected of a member.
+/// The behaviour that the checkers may expect of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fitness {
-    /// Everything. Its host may know pulses, or not.
+    /// The member is healthy. `quiesces` says whether its host supports host heartbeats.
     Fit { life: u64, rests: bool },
-    /// It says nothing: it is down, paused, or its replica does not run.
+    /// The member sends nothing: its machine is down or paused, or its replica is not running.
     Silent,
-    /// It speaks, but may be unable to keep its word.
+    /// The member sends messages, but may be unable to make progress.
     Unsure,
 }
 
-/// The faults that concern a group.
+/// The active faults that affect a group.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(super) struct Situation {
     pub(super) members: BTreeMap<NodeId, Fitness>,
-    /// From whom to whom.
+    /// The cut links, as sender and receiver.
     pub(super) cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Frames are lost or late, the members are being changed, or the group is not known to be founded.
+    /// Whether frames are being lost or delayed, the membership is changing, or the bootstrap may be incomplete.
     pub(super) is_unsettled: bool,
 }
 
@@ -56,12 +56,12 @@ impl Situation {
         matches!(self.members.get(&node), Some(Fitness::Fit { .. }))
     }
 
-    /// Whether frames of a running replica get from one to the other.
+    /// Returns whether both members are healthy, and frames from `from` reach `to`.
     pub(super) fn is_heard(&self, from: NodeId, to: NodeId) -> bool {
         self.is_fit(from) && self.is_fit(to) && !self.cuts.contains(&(from, to))
     }
 
-    /// The members that this one talks with in both directions, itself included.
+    /// Returns the members that are connected to `node` in both directions, including `node`.
     pub(super) fn partners(&self, node: NodeId) -> Vec<NodeId> {
         self.members
             .keys()
@@ -74,7 +74,7 @@ impl Situation {
         nodes.len() * 2 > self.members.len()
     }
 
-    /// The largest quorum whose members all talk with each other.
+    /// Returns the largest quorum whose members are all connected to each other.
     pub(super) fn clique(&self) -> Option<Vec<NodeId>> {
         let subsets = (0..1_u32 << self.members.len()).map(|bits| {
             let chosen = self.members.keys().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
@@ -84,7 +84,7 @@ impl Situation {
         subsets.filter(|nodes| self.is_quorum(nodes) && is_clique(nodes)).max_by_key(Vec::len)
     }
 
-    /// Whether no frame passes between these and the other members.
+    /// Returns whether no frame passes between `nodes` and the other members.
     pub(super) fn is_alone(&self, nodes: &[NodeId]) -> bool {
         let mut others = self.members.keys().filter(|other| !nodes.contains(other));
         others.all(|other| {
@@ -98,7 +98,7 @@ pub(super) struct View {
     pub(super) now: Duration,
     pub(super) situation: Situation,
     pub(super) replicas: BTreeMap<NodeId, ReplicaView>,
-    /// When a request was last made or answered.
+    /// Time of the last request or response.
     pub(super) busy_at: Duration,
 }
 

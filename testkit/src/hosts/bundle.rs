@@ -1,4 +1,4 @@
-//! Finds the frames of groups in what hosts send each other. `docs/wire-format.md` has the form of a bundle.
+//! Parses the bundles in which hosts exchange the frames of their groups. `docs/wire-format.md` specifies the encoding.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -7,10 +7,10 @@ use bytes::Buf;
 use consensus_api::{Frame, Generation, GroupId, Index, Message};
 
 const BUNDLE: u8 = 19;
-/// No host runs a group of this number.
+/// A group number that no host runs.
 const NOBODY: GroupId = GroupId(u32::MAX);
 
-/// The groups that a frame has something for.
+/// Returns the groups that `frame` contains a message for.
 pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
     addresses(frame).map_or_else(|| vec![GroupId::ZERO], |found| found.iter().map(|it| it.0).collect())
 }
@@ -22,7 +22,7 @@ pub(crate) fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusi
     (format!("Bundle {{ groups: {:?}, bytes: {} }}", Vec::from_iter(groups), frame.len()), None)
 }
 
-/// The frame without what it has for this group; `None` if nothing is left. What the hosts tell each other of the group stays.
+/// Removes the messages for `group` from a frame, by readdressing them. Host-level items about the group stay. Returns `None` if nothing is left.
 pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
     let Some(addresses) = addresses(&frame) else { return (group != GroupId::ZERO).then_some(frame) };
     let mut head = frame.head.to_vec();
@@ -32,7 +32,8 @@ pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
     Some(Frame { head: head.into(), body: frame.body })
 }
 
-/// The group of each frame in a bundle, and where in the head its number is. `None` for a frame of group 0, which travels as it is.
+/// Returns the group of each message in a bundle, with the offset of the group number in the head. Returns `None` for a frame of group 0,
+/// which is not bundled.
 fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
     let (mut rest, mut found) = (frame.head.clone(), Vec::new());
     rest.try_get_u8().ok().filter(|kind| *kind == BUNDLE)?;

@@ -16,21 +16,21 @@ use crate::shared::Shared;
 pub const WALL_START: LogTime = LogTime(1_800_000_000_000);
 const MILLION: u128 = 1_000_000;
 
-/// How wrong a machine's wall clock is, and how wrong it says that it may be.
+/// The skew of a machine's wall clock, and the error bound that the clock reports.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Wall {
     pub(super) skew_millis: i64,
     pub(super) bound: Option<Duration>,
 }
 
-/// A monotonic clock with a start and a pace of its own, and a wall clock that may be wrong.
+/// The clocks of a process: a monotonic clock with a random origin and drift, and a wall clock that may be skewed.
 #[derive(Clone)]
 pub struct SimulatedClock {
     scheduler: Shared<Scheduler>,
     wall: Shared<Wall>,
     turn: Shared<Turn>,
     start: Time,
-    /// How far it advances while true time advances by a million.
+    /// The clock's rate relative to true time, in millionths.
     pace: u128,
 }
 
@@ -47,7 +47,7 @@ impl SimulatedClock {
         Self { scheduler, wall, turn, start: Time(chance.below(1 << 50)), pace }
     }
 
-    /// The first true time at which it shows `deadline`.
+    /// Returns the earliest true time at which this clock reads `deadline`.
     fn true_time(&self, deadline: Time) -> Duration {
         let nanos = (deadline.since(self.start).as_nanos() * MILLION).div_ceil(self.pace);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -93,7 +93,7 @@ struct SimulatedTimer {
 
 impl SimulatedTimer {
     fn cancel(&mut self) {
-        // The waker is dropped after the lock, for it may be the last hold on a task with timers.
+        // The waker is dropped after the lock is released, because it may be the last reference to a task that owns timers.
         let _waker = self.slot.take().and_then(|slot| self.clock.scheduler.lock().queue.cancel(slot));
     }
 }

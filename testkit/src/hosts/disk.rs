@@ -1,4 +1,4 @@
-//! [`Disk`]: the disk of a simulated machine, with a storage of groups on it. [`SlowStorage`] makes that storage take time.
+//! [`Disk`]: the disk of a simulated machine. [`SlowStorage`] adds latency to the storage on that disk.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,54 +14,54 @@ use crate::Random;
 use crate::kernel::disk::{DiskFault, DiskLatency};
 use crate::shared::Shared;
 
-/// How often a storage looks for room on a disk that was struck. With a thread of its own it would do so unasked.
+/// Interval at which a storage on a faulty or stalled disk is polled again. A storage with its own thread would retry by itself.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A disk with the logs of a host on it: as a [`Medium`](crate::simulator::Medium), for a [`GroupStorage`].
+/// A simulated disk with the logs of a host. It is the counterpart of [`Medium`](crate::simulator::Medium) for a [`GroupStorage`].
 ///
-/// The storage must do all its work in the call that asks for it, in the same order each time: no threads, no waiting.
+/// The storage must be deterministic and synchronous: it must do all its work in the calling thread, and never wait.
 pub trait Disk: 'static {
-    /// The storage.
+    /// The storage under test.
     type Storage: GroupStorage;
 
     /// Opens the storage.
     ///
     /// # Errors
-    /// The storage's refusal of the content.
+    /// The storage refuses the contents of the disk.
     fn open(&mut self) -> Result<Self::Storage, StorageError>;
 
-    /// The disk will stop in the midst of its work: at the operation that comes after so many others. It stays so until
+    /// Schedules a power loss for the disk operation that follows the next `operations` operations. The disk then stays off until
     /// [`crash`](Self::crash) or [`kill`](Self::kill).
     fn let_power_fail_after(&mut self, operations: u64);
 
-    /// The power fails, if it has not already, and comes back. What was not synced may be lost.
+    /// Cuts the power, unless it has failed already, and restores it. Unsynced data may be lost.
     fn crash(&mut self);
 
-    /// The process is gone, and everything it held open. Nothing is lost, and nothing becomes durable.
+    /// Kills the process, which closes its files. No data is lost, and no data becomes durable.
     fn kill(&mut self);
 
-    /// Causes a fault. Returns `false` if this disk does not support it.
+    /// Injects a fault. Returns false if this disk does not support the fault.
     fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
 
-    /// Cancels the planned faults.
+    /// Cancels all pending faults.
     fn calm(&mut self);
 }
 
-/// A storage whose shared work is done only after the disk's delay. Meanwhile the batches of several groups gather, and a crash loses them.
-/// A failure of that work ends the process.
+/// A storage that writes and syncs only after the disk's latency. Meanwhile the batches of several groups accumulate, and a crash loses them.
+/// A failed write or sync ends the process.
 pub struct SlowStorage<S> {
     storage: S,
     process: Process,
     latency: DiskLatency,
     chance: Random,
     bell: Arc<Bell>,
-    /// When the disk is done with the work under way.
+    /// Completion time of the write in flight.
     due: Option<Duration>,
-    /// When it next looks for room.
+    /// Time of the next retry on a faulty disk.
     retry: Duration,
 }
 
-/// The waker that the storage gets. It tells the storage's wake-ups from others of the same task.
+/// The waker that the inner storage gets. It distinguishes the storage's wake-ups from other wake-ups of the same task.
 struct Bell {
     has_rung: AtomicBool,
     task: Shared<Option<Waker>>,
@@ -118,7 +118,7 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
         let (now, Condition { stalled_until, is_struck, .. }) =
             (self.process.now(), *self.process.condition.lock());
         let due = self.due.unwrap_or_else(|| now + self.latency.draw(&mut self.chance));
-        // A stall is looked at again and again, for the calm may end it early.
+        // A stall is rechecked at intervals, because the recovery phase may end it early.
         let due = if due <= now { due.max(stalled_until.min(now + RETRY)) } else { due };
         if now < due {
             if self.due.replace(due) != Some(due) {

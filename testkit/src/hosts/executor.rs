@@ -1,4 +1,4 @@
-//! [`Executor`]: the runtime of one process. It runs only when it is told to, and then until no task has anything to do.
+//! [`Executor`]: the tokio runtime of one process. It runs only when the simulation polls it, and then until all tasks are pending.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -9,15 +9,15 @@ use std::task::{Poll, Waker};
 use crate::shared::Shared;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A process that reads its clock so often in one turn waits for time to pass, which it does not within a turn.
+/// Number of clock reads in one poll at which a process counts as busy-waiting. Time does not advance within a poll.
 const CLOCK_READS_MAX: u64 = 5_000_000;
 
 thread_local! {
-    /// The words of this thread's first panic since a turn began.
+    /// The message of this thread's first panic in the current poll.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// The turn under way.
+/// The state of the current poll of a process.
 #[derive(Default)]
 pub(super) struct Turn {
     is_over: bool,
@@ -58,12 +58,12 @@ impl Executor {
         self.runtime.handle()
     }
 
-    /// Whether a task was woken since the last turn. A wake-up from outside goes to the runtime's global queue.
+    /// Returns whether a task was woken since the last poll. A wake-up from outside the runtime goes to the runtime's global queue.
     pub(super) fn has_work(&self) -> bool {
         self.runtime.metrics().global_queue_depth() > 0
     }
 
-    /// Runs the tasks until all wait. The error says what the process did instead.
+    /// Runs the tasks until all are pending. Returns an error if a task panicked or busy-waits.
     pub(super) fn run(&self) -> Result<(), String> {
         *self.turn.lock() = Turn::default();
         PANIC.set(None);
@@ -82,13 +82,13 @@ impl Executor {
     }
 }
 
-/// A runtime swallows the panics of its tasks, and so does a node. Only the hook sees all of them.
+/// Installs a panic hook. The runtime and the node both catch the panics of their tasks, so only a hook sees all panics.
 fn listen_for_panics() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
         let earlier = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            // The thread may be ending, and then no process has its turn.
+            // The thread-local may be destroyed already. No process is being polled in that case.
             let _ = PANIC.try_with(|first| {
                 first.borrow_mut().get_or_insert_with(|| panic.to_string());
             });

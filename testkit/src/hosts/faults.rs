@@ -1,4 +1,4 @@
-//! [`Fault`]: what goes wrong in a simulation, by a script or by chance.
+//! [`Fault`]: scripted and random faults of machines and of the network.
 
 use std::time::Duration;
 
@@ -17,44 +17,44 @@ use crate::kernel::partition::{self, DirectedLink};
 use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
-/// A process that is to end amid a write ends after so long without one.
+/// Maximum time that a pending crash waits for a write to interrupt.
 const DOOM_WAIT_MAX: Duration = Duration::from_millis(500);
-/// A turnover of segments with a snapshot beside it takes about so many operations.
+/// Approximate number of disk operations in a segment rotation plus a snapshot.
 const DOOM_OPERATIONS_MAX: u64 = 24;
 const WALL_JUMP_MILLIS_MAX: [u64; 3] = [2_000, 60_000, 400 * 86_400_000];
 const DISK_ERRORS: [DiskFault; 4] =
     [DiskFault::Error, DiskFault::Full, DiskFault::FailedRead, DiskFault::ShortWrite];
 
-/// A kind of fault. The simulator draws whom it strikes and for how long.
+/// A kind of fault. The simulator draws the affected machines and the duration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Fault {
-    /// A machine loses power, mostly in the midst of a write.
+    /// A machine loses power, usually during a write.
     Crash,
-    /// A process is killed, mostly in the midst of a write. What it has not synced is lost only if the power fails later.
+    /// A process is killed, usually during a write. Its unsynced data is lost only if the power fails later.
     Kill,
-    /// All machines lose power, each in the midst of one of its next writes.
+    /// All machines lose power, each during one of its next writes.
     Blackout,
-    /// A process stands still, and goes on.
+    /// A process is paused, and later resumed.
     Pause,
-    /// The machines fall into two sides that do not hear each other.
+    /// The network is partitioned into 2 sides.
     Partition,
-    /// Some links carry nothing in one direction, or in both.
+    /// Some links are cut, in one direction or in both.
     Cut,
-    /// Frames are lost, late, and arrive twice.
+    /// A burst of network faults: frames are lost, delayed and duplicated.
     Storm,
     /// A read, a write or a sync fails.
     DiskError,
     /// A disk is full.
     DiskFull,
-    /// A disk finishes nothing.
+    /// A disk completes no write.
     DiskStall,
-    /// A wall clock jumps by up to a year, and states no bound until it is set right.
+    /// A wall clock jumps by up to 400 days, and reports no error bound until it is corrected.
     WallJump,
 }
 
 impl Fault {
-    /// All kinds.
+    /// All kinds of faults.
     pub const ALL: [Self; 11] = [
         Self::Crash,
         Self::Kill,
@@ -70,81 +70,81 @@ impl Fault {
     ];
 }
 
-/// Faults by a script. They last until they are undone, or until the calm.
+/// Scripted faults. They last until they are undone, or until [`stop_faults`](Self::stop_faults).
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// A machine loses power, and stays down until it is [started](Self::start).
+    /// Cuts the power of a machine. The machine stays down until it is [started](Self::start).
     pub fn crash(&mut self, node: impl Into<NodeId>) {
         self.end(node.into(), End::PowerLoss, None);
     }
 
-    /// A process is killed, and stays down until it is [started](Self::start).
+    /// Kills a process. The machine stays down until it is [started](Self::start).
     pub fn kill(&mut self, node: impl Into<NodeId>) {
         self.end(node.into(), End::Kill, None);
     }
 
-    /// As [`crash`](Self::crash), but during the operation of the disk that comes after so many others; at the latest in half a second.
+    /// Cuts the power of a machine during the disk operation that follows the next `operations` operations, or after 500 ms at the latest.
     pub fn crash_amid_writes(&mut self, node: impl Into<NodeId>, operations: u64) {
         self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: None });
     }
 
-    /// As [`crash_amid_writes`](Self::crash_amid_writes), and the process is started again after so long.
+    /// Works like [`crash_amid_writes`](Self::crash_amid_writes), and restarts the process after `down_for`.
     pub fn crash_amid_writes_for(&mut self, node: impl Into<NodeId>, operations: u64, down_for: Duration) {
         self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: Some(down_for) });
     }
 
-    /// A process stands still. Its clocks go on, and frames wait for it.
+    /// Pauses a process. Its clocks keep running, and frames queue up for it.
     pub fn pause(&mut self, node: impl Into<NodeId>) {
         self.pause_until(node.into(), Duration::MAX);
     }
 
-    /// A paused process goes on.
+    /// Resumes a paused process.
     pub fn resume(&mut self, node: impl Into<NodeId>) {
         self.pause_until(node.into(), self.now());
     }
 
-    /// Frames from one machine to another are lost.
+    /// Drops all frames from `from` to `to`.
     pub fn cut(&mut self, from: impl Into<NodeId>, to: impl Into<NodeId>) {
         self.cut_until(&[(from.into(), to.into())], Duration::MAX);
     }
 
-    /// Frames between two machines are lost, in both directions.
+    /// Drops all frames between 2 machines, in both directions.
     pub fn sever(&mut self, one: impl Into<NodeId>, other: impl Into<NodeId>) {
         let (one, other) = (one.into(), other.into());
         self.cut(one, other);
         self.cut(other, one);
     }
 
-    /// All frames from and to a machine are lost.
+    /// Drops all frames from and to a machine.
     pub fn isolate(&mut self, node: impl Into<NodeId>) {
         let node = node.into();
         self.nodes().into_iter().filter(|other| *other != node).for_each(|other| self.sever(node, other));
     }
 
-    /// Undoes all cuts.
+    /// Ends all cuts.
     pub fn heal(&mut self) {
         self.log_event(Kind::Heal, None, "the network heals");
         self.sockets.lock().heal();
     }
 
-    /// Changes what the network does to the frames that are sent from now on.
+    /// Sets the delay and the fault rates for the frames that are sent from now on.
     pub fn set_weather(&mut self, weather: Weather) {
         self.tell(format_args!("{weather:?}"));
         self.sockets.lock().network.set_model(weather.link_model());
     }
 
-    /// Causes a fault of a disk. Returns `false` if the disk does not support it.
+    /// Injects a disk fault. Returns false if the disk does not support the fault.
     pub fn strike_disk(&mut self, node: impl Into<NodeId>, fault: DiskFault) -> bool {
         self.strike_until(node.into(), fault, Duration::MAX)
     }
 
-    /// A disk finishes no write for so long.
+    /// Stalls a disk: it completes no write for `duration`.
     pub fn stall_disk(&mut self, node: impl Into<NodeId>, duration: Duration) {
         let (node, until) = (node.into(), self.now().saturating_add(duration));
         self.log_event(Kind::Fault, node, format_args!("the disk of node {node} stalls for {duration:?}"));
         self.machine(node).condition.lock().stalled_until = until;
     }
 
-    /// Sets how far a wall clock is ahead of true time, and the bound that it states. A bound below the skew is a lie.
+    /// Sets a wall clock's offset from true time, and the error bound that it reports. A bound below the skew simulates a faulty time service.
     pub fn set_wall(&mut self, node: impl Into<NodeId>, skew_millis: i64, bound: Option<Duration>) {
         let node = node.into();
         self.log_event(
@@ -155,8 +155,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         *self.machine(node).wall.lock() = Wall { skew_millis, bound };
     }
 
-    /// Ends all faults: every process runs, every link is whole, weather and wall clocks are as at the start. A process whose disk was
-    /// struck is started again, for one of its groups may have stopped.
+    /// Starts the recovery phase: runs every process, heals every link, and resets the network faults and the wall clocks to the setup.
+    /// A process whose disk had a fault is restarted, because one of its groups may have stopped.
     pub fn calm(&mut self) {
         self.tell("the calm begins");
         self.heal();
@@ -228,9 +228,9 @@ fn until_when(until: Duration) -> String {
     if until == Duration::MAX { String::new() } else { format!(" until {:.6} s", until.as_secs_f64()) }
 }
 
-/// Faults by chance. Each ends by itself, within [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
+/// Random faults. Each fault ends by itself, within [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// Lets so much time pass, with a fault of one of these kinds every `gap` on average.
+    /// Runs for `duration`, and injects a fault of one of `kinds` every `gap` on average.
     pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
         let end = self.now().saturating_add(duration);
         while self.now() < end {
@@ -248,19 +248,19 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.scheduler.lock().faults.admit_with_stream(parent)
     }
 
-    /// Causes one fault.
+    /// Injects one fault on a random machine, for a random duration.
     pub fn inject(&mut self, fault: Fault) {
         let node = NodeId(self.chance.between(1, self.setup.nodes));
         self.inject_at(node, fault);
     }
 
-    /// Causes one fault. If it strikes a single machine, then this one.
+    /// Injects one fault for a random duration. A fault that affects a single machine affects `node`.
     pub fn inject_at(&mut self, node: impl Into<NodeId>, fault: Fault) {
         let duration = skewed(&mut self.chance, self.setup.fault_duration_max);
         self.inject_for(node, fault, duration);
     }
 
-    /// As [`inject_at`](Self::inject_at), for so long.
+    /// Injects one fault for `duration`. A fault that affects a single machine affects `node`.
     pub fn inject_for(&mut self, node: impl Into<NodeId>, fault: Fault, duration: Duration) {
         self.scheduler.lock().faults.resume();
         let (node, until) = (node.into(), self.now().saturating_add(duration));

@@ -1,24 +1,24 @@
-//! [`Health`]: which faults are in force. A checker of liveness may expect progress only where there are none.
+//! [`Health`]: queries for the active faults. A liveness checker may expect progress only where no fault is active.
 
 use consensus_api::NodeId;
 
 use super::simulation::Simulation;
 
-/// How a machine is.
+/// The fault state of a machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
-    /// Its process runs, with a good disk and a good wall clock.
+    /// The process is running, with a healthy disk and a correct wall clock.
     Well,
-    /// Its process runs, but its disk stalls or may fail, or its wall clock is wrong.
+    /// The process is running, but degraded: its disk stalls or may fail, or its wall clock is wrong.
     Ailing,
-    /// Its process stands still.
+    /// The process is paused.
     Paused,
-    /// It has no process.
+    /// No process is running.
     Down,
 }
 
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// How a machine is now.
+    /// Returns the current fault state of a machine.
     pub fn health(&self, node: impl Into<NodeId>) -> Health {
         let Some(machine) = self.machines.get(&node.into()) else { return Health::Down };
         let Some(running) = &machine.running else { return Health::Down };
@@ -33,12 +33,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         }
     }
 
-    /// Whether the link from one machine to another is cut.
+    /// Returns whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: impl Into<NodeId>, to: impl Into<NodeId>) -> bool {
         self.sockets.lock().is_cut(from.into(), to.into())
     }
 
-    /// Whether frames may be lost on links that are whole, or late ones are still on their way.
+    /// Returns whether frames may be lost on links that are not cut, or late frames are still in flight.
     pub fn is_stormy(&self) -> bool {
         let now = self.now();
         self.sockets.lock().network.is_unreliable(now)

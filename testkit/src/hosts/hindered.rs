@@ -1,4 +1,4 @@
-//! [`Hindered`]: a storage, a log or a transport on which [`Hindrances`] act.
+//! [`Faulty`]: wrappers of a storage, a log and a transport that apply [`ReplicaFaults`].
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::network::SimulatedTransport;
 use super::process::Process;
 use super::scheduler::Event;
 
-/// The storage or the transport of a process. See [`Hindrances::wrap`].
+/// The storage or the transport of a process, subject to [`ReplicaFaults`]. See [`ReplicaFaults::wrap`].
 #[derive(Debug)]
 pub struct Hindered<T> {
     part: T,
@@ -23,7 +23,7 @@ pub struct Hindered<T> {
 }
 
 impl Hindrances {
-    /// Puts the hindrances between a host and its storage, or its transport.
+    /// Wraps the storage or the transport of a host, so that these faults apply to it.
     pub fn wrap<T>(&self, process: &Process, part: T) -> Hindered<T> {
         Hindered { part, process: process.clone(), hindrances: self.clone() }
     }
@@ -83,14 +83,14 @@ impl<S: GroupStorage> GroupStorage for Hindered<S> {
     }
 }
 
-/// A log of a [`Hindered`] storage.
+/// A log of a [`Faulty`] storage.
 #[derive(Debug)]
 pub struct HinderedLog<L> {
     log: Hindered<L>,
     group: GroupId,
-    /// The last write that is to be synced, until it is reported.
+    /// The last submitted write that needs a sync, until it is reported durable.
     awaited: Option<WriteSeq>,
-    /// The end of a stall, for which a wake-up is planned.
+    /// The end of the stall for which a wake-up is scheduled.
     wakes_at: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! [`Hindrances`]: faults of single replicas, for programs that start and remove their groups themselves.
+//! [`ReplicaFaults`]: faults of single replicas, for programs that start and remove their groups themselves.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -12,43 +12,43 @@ use crate::kernel::delay::skewed;
 use crate::kernel::network::Packet;
 use crate::shared::Shared;
 
-/// Of each group and link, so many frames are kept to come again.
+/// Number of frames that are kept for replay, per group and link.
 const KEPT_FRAMES_MAX: usize = 4;
 
-/// What keeps one replica from its work, while its host and the other groups there go on.
+/// A fault of one replica. The replica's host and the other groups on that host keep working.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Hindrance {
-    /// Its log cannot be opened, so it is not started. One that runs goes on.
+    /// The replica's log cannot be opened, so the replica cannot start. A running replica is not affected.
     Absent,
-    /// It takes no frames. Its own frames leave, and its host pulses.
+    /// The replica's incoming frames are dropped. Its outgoing frames and the host heartbeats are delivered.
     Deaf,
-    /// Its log reports nothing as durable, so its state machine gets nothing more.
+    /// The replica's log reports no write as durable, so its state machine gets no further entries.
     Stalled,
 }
 
-/// What has in fact happened to the replicas of a run.
+/// Counters of the effects that [`ReplicaFaults`] had in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Tally {
-    /// Starts of an [absent](Hindrance::Absent) replica whose log is on the disk.
+    /// Failed starts of an [absent](ReplicaFault::Absent) replica whose log exists on the disk.
     pub refused_starts: u64,
-    /// Frames that a [deaf](Hindrance::Deaf) replica did not take.
+    /// Frames dropped by [`ReplicaFault::Deaf`].
     pub untaken_frames: u64,
-    /// How often a [stalled](Hindrance::Stalled) replica waited for a write.
+    /// Polls in which a [stalled](ReplicaFault::Stalled) replica waited for a write.
     pub stalled_writes: u64,
-    /// Processes that ended while several groups had a write under way.
+    /// Processes that ended while several groups had a write in flight.
     pub ends_amid_batches: u64,
-    /// Processes that ended while they removed a log.
+    /// Processes that ended while they were removing a log.
     pub ends_amid_removals: u64,
-    /// Frames from or to a removed replica that were sent again to meet its successor.
+    /// Frames from or to a removed replica that were replayed after its successor started.
     pub echoes: u64,
 }
 
-/// What the storage of a process has begun and not finished.
+/// The operations in flight on the storage of a process.
 #[derive(Default)]
 pub(super) struct Work {
-    /// The groups with a write under way.
+    /// The groups with a write in flight.
     pub(super) writing: Vec<GroupId>,
     pub(super) removals: usize,
 }
@@ -63,50 +63,50 @@ pub(super) struct State {
     pub(super) work: BTreeMap<NodeId, Work>,
     echo_delay_max: Option<Duration>,
     recent: BTreeMap<Way, VecDeque<Frame>>,
-    /// The last frames from and to each replica that was removed.
+    /// The last frames from and to each removed replica.
     earlier_lives: BTreeMap<(NodeId, GroupId), Vec<(Way, Frame)>>,
 }
 
-/// The hindrances of all replicas of a simulation. They act on hosts whose storage and transport are [wrapped](Self::wrap), and change
-/// nothing in a run until one is set. Each ends at its time, not with the calm. A clone is another handle.
+/// A shared handle to the faults of all replicas of a simulation. The faults apply to hosts whose storage and transport are
+/// [wrapped](Self::wrap). Wrapping does not change a run until a fault is set. A fault ends at its own time, not with the recovery phase.
 #[derive(Clone, Default)]
 pub struct Hindrances(pub(super) Shared<State>);
 
 impl Hindrances {
-    /// Hinders a replica until this [time](super::Simulation::now), also across restarts.
+    /// Sets a fault of a replica until the [time](super::Simulation::now) `until`. The fault survives restarts.
     pub fn set(&self, node: NodeId, group: GroupId, hindrance: Hindrance, until: Duration) {
         self.0.lock().until.insert((node, hindrance, group), until);
     }
 
-    /// From now on, when a replica is started on a disk from which an earlier one of its group was removed, the last frames from and to that
-    /// one arrive again within so long.
+    /// Enables the replay of stale frames. When a replica starts on a disk from which an earlier replica of its group was removed, the last
+    /// frames from and to the earlier replica arrive again within `delay_max`.
     pub fn echo_within(&self, delay_max: Duration) {
         self.0.lock().echo_delay_max = Some(delay_max);
     }
 
-    /// What has happened so far.
+    /// Returns the counters so far.
     pub fn tally(&self) -> Tally {
         self.0.lock().tally
     }
 
-    /// How many groups of a machine's last process have a write under way.
+    /// Returns the number of groups with a write in flight in a machine's latest process.
     pub fn groups_writing(&self, node: NodeId) -> usize {
         self.0.lock().work.get(&node).map_or(0, |work| work.writing.len())
     }
 
-    /// Whether a machine's last process has begun to remove a log, and not finished.
+    /// Returns whether a machine's latest process is in the middle of removing a log.
     pub fn is_removing(&self, node: NodeId) -> bool {
         self.0.lock().work.get(&node).is_some_and(|work| work.removals > 0)
     }
 }
 
 impl State {
-    /// When a hindrance that is in force ends.
+    /// Returns the end of a fault, if the fault is active.
     pub(super) fn end_of(&self, hindrance: Hindrance, at: &Process, group: GroupId) -> Option<Duration> {
         self.until.get(&(at.id(), hindrance, group)).copied().filter(|until| at.now() < *until)
     }
 
-    /// What a process takes of a frame that has arrived.
+    /// Filters an incoming frame, and keeps it for replay. Returns the part that the process receives.
     pub(super) fn admit(&mut self, from: NodeId, at: &Process, mut frame: Frame) -> Option<Frame> {
         if self.until.is_empty() && self.echo_delay_max.is_none() {
             return Some(frame);
@@ -124,7 +124,7 @@ impl State {
         Some(frame)
     }
 
-    /// A replica is being removed.
+    /// Saves the last frames from and to a replica that is being removed.
     pub(super) fn keep_last_frames(&mut self, node: NodeId, group: GroupId) {
         let ways =
             self.recent.iter().filter(|((of, from, to), _)| *of == group && [from, to].contains(&&node));
@@ -132,7 +132,7 @@ impl State {
         self.earlier_lives.insert((node, group), frames.collect());
     }
 
-    /// A replica is being started.
+    /// Schedules the replay of the frames that were saved for the predecessor of a starting replica.
     pub(super) fn echo(&mut self, at: &Process, group: GroupId) {
         let frames = self.earlier_lives.remove(&(at.id(), group));
         let Some((frames, delay_max)) = frames.zip(self.echo_delay_max) else { return };

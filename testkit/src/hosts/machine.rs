@@ -1,4 +1,4 @@
-//! [`Machine`]: a disk, a wall clock, and the process that runs there, if one does.
+//! [`Machine`]: a disk, a wall clock, and at most one running process.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -17,23 +17,23 @@ use crate::Random;
 use crate::kernel::disk::DiskFault;
 use crate::shared::Shared;
 
-/// Why a program could not start.
+/// The error of a program that failed to start.
 pub type BootError = Box<dyn Error + Send + Sync>;
 
-/// What a program gets at each start.
+/// The resources that a program gets at each start.
 #[derive(Debug)]
 pub struct Boot<S> {
     /// The new process.
     pub process: Process,
     /// The storage on the machine's disk, not yet attached.
     pub storage: SlowStorage<S>,
-    /// Its way to the other machines, not yet attached.
+    /// The transport to the other machines, not yet attached.
     pub transport: SimulatedTransport,
 }
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<A, BootError>> + Send>>;
 
-/// A disk with a program that starts on it, whatever their types.
+/// A disk and the program that starts on it, with their types erased.
 pub(super) trait Installation<A> {
     fn boot(
         &mut self,
@@ -47,7 +47,7 @@ pub(super) trait Installation<A> {
     fn calm(&mut self);
 }
 
-/// The one implementation.
+/// The only implementation of [`Installation`].
 pub(super) struct Installed<D, P> {
     pub(super) disk: D,
     pub(super) program: Rc<P>,
@@ -89,25 +89,25 @@ where
     }
 }
 
-/// How a process ends.
+/// The way in which a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum End {
     PowerLoss,
     Kill,
 }
 
-/// An end that comes in the midst of a write.
+/// A crash that waits for a write to interrupt.
 #[derive(Clone, Copy)]
 pub(super) struct Doom {
     pub(super) end: End,
-    /// How long the machine then stays down; `None` for until it is started.
+    /// The downtime after the crash. `None` means until the machine is started explicitly.
     pub(super) down_for: Option<Duration>,
 }
 
-/// A process that runs.
+/// A running process.
 pub(super) struct Running<A> {
     pub(super) process: Process,
-    /// What its program returned.
+    /// The result of the program, once it has returned.
     pub(super) app: Shared<Option<A>>,
     pub(super) executor: Executor,
     pub(super) paused_until: Duration,
@@ -126,7 +126,7 @@ pub(super) struct Machine<A> {
     pub(super) installation: Box<dyn Installation<A>>,
     pub(super) condition: Shared<Condition>,
     pub(super) wall: Shared<Wall>,
-    /// Its wall clock without faults.
+    /// The wall clock settings without faults.
     pub(super) usual_wall: Wall,
     pub(super) lives: u64,
     pub(super) running: Option<Running<A>>,
@@ -142,7 +142,7 @@ impl<A> Machine<A> {
         Self { installation, condition, wall, usual_wall, lives: 0, running: None, has_turn_planned: false }
     }
 
-    /// The process, unless it is paused.
+    /// Returns the running process, unless it is paused.
     pub(super) fn awake(&self, now: Duration) -> Option<&Running<A>> {
         self.running.as_ref().filter(|running| running.paused_until <= now)
     }

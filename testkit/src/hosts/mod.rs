@@ -1,22 +1,22 @@
-//! A simulator of processes, each with many replicas on one disk. It runs the real host, and any async code on it.
+//! A deterministic simulator of processes, each with many replicas on one disk. It runs the real host, and any async code on top of it.
 //!
-//! Each process has a tokio runtime of its own, without tokio's time and I/O. It gets a [clock](SimulatedClock), a
-//! [transport](SimulatedTransport) and a [storage](SlowStorage) on your [`Disk`]. The [`Simulation`] takes the next event from one queue in
-//! virtual time, and runs the runtime that it woke until no task has anything to do. A crash drops the runtime with all its tasks.
+//! Each process has its own tokio runtime, without tokio's time and I/O drivers. It gets a [clock](SimulatedClock), a
+//! [transport](SimulatedTransport), and a [storage](SlowStorage) on your [`Disk`]. The [`Simulation`] pops events from one queue in virtual
+//! time, and runs each woken runtime until all its tasks are pending. A crash drops the runtime with all its tasks.
 //!
-//! A [`Fault`] strikes machines. [`Hindrances`] strike single replicas.
+//! A [`Fault`] affects machines. [`ReplicaFaults`] affect single replicas.
 //!
-//! A run fails, by a panic that names its seed, if any task of a process panics or never comes to wait.
+//! If a task panics or never yields to the clock, the run fails with a panic that names the seed.
 //!
-//! # One seed, one run
+//! # Determinism
 //!
-//! That holds if the code in the processes
+//! A seed determines the whole run if the code in the processes
 //! * takes all time, timers and timeouts from its clock, and all randomness from [`Process::random`];
 //! * starts no thread, calls no `spawn_blocking`, and iterates no hash map;
 //! * uses `tokio::select!` only with `biased`;
 //! * lets only one task at a time wait on a `tokio::sync::watch` channel. Tokio wakes several in a random order.
 //!
-//! To test it, run a seed twice and compare the [digests](Simulation::digest).
+//! To test for determinism, run a seed twice and compare the [digests](Simulation::digest).
 
 pub(crate) mod bundle;
 mod clock;

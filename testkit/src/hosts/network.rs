@@ -1,5 +1,4 @@
-//! [`SimulatedTransport`], and the network behind it. As with TCP, each node sends on connections of its own, and learns late that one is
-//! broken.
+//! [`SimulatedTransport`] and its connections. As with TCP, each node sends on its own connections, and detects a broken connection late.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -16,35 +15,35 @@ use crate::recording::Kind;
 use crate::shared::Shared;
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
-/// Further frames to a process that takes none are lost.
+/// Capacity of a process's inbox. Further frames are dropped.
 const INBOX_FRAMES_MAX: usize = 1 << 16;
-/// How long it may take to connect, or to learn that a process has closed its sockets.
+/// Maximum time to connect, or to learn that a peer has closed its sockets.
 const DIAL_MAX: Duration = Duration::from_millis(100);
-/// How long it may take to give up a connection on which nothing answers.
+/// Maximum time to detect that the other end of a connection no longer responds.
 const SILENCE_MAX: Duration = Duration::from_secs(8);
 
-/// What the processes have sent.
+/// Totals of the traffic that all processes have sent.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Traffic {
-    /// Frames that a transport has accepted.
+    /// Number of frames that the transports have accepted.
     pub frames: u64,
-    /// Their bytes.
+    /// Total size of these frames, in bytes.
     pub bytes: u64,
 }
 
-/// The end of a process.
+/// The receiving socket of one incarnation of a process.
 struct Port {
     life: u64,
     inbox: VecDeque<TransportEvent>,
     waker: Option<Waker>,
 }
 
-/// What a sender believes of its way to a peer.
+/// The sender's view of its connection to a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Connection {
     #[default]
     Untried,
-    /// To this life of the peer.
+    /// Connected to this incarnation of the peer.
     Open(u64),
     Closed,
 }
@@ -93,7 +92,7 @@ impl Sockets {
         self.probe_links(|from, to| from == node || to == node, DIAL_MAX);
     }
 
-    /// A process is gone. Unless it went silently, its system tells the peers.
+    /// Closes the sockets of a process. If `is_silent`, as after a power loss, the peers get no reset and must time out.
     pub(super) fn close_port(&mut self, node: NodeId, is_silent: bool) {
         self.ports.remove(&node);
         for (_, connection) in self.connections.iter_mut().filter(|((from, _), _)| *from == node) {
@@ -102,7 +101,7 @@ impl Sockets {
         self.probe_links(|_, to| to == node, if is_silent { SILENCE_MAX } else { DIAL_MAX });
     }
 
-    /// Frames in this direction are lost until then, at least.
+    /// Cuts one direction of a link until `until`, and schedules the probes that detect the cut and its end.
     pub(super) fn cut(&mut self, from: NodeId, to: NodeId, until: Duration) {
         if !self.connections.contains_key(&(from, to)) {
             return;
@@ -123,12 +122,12 @@ impl Sockets {
         self.network.is_cut(from, to, self.now())
     }
 
-    /// The life of the process that a frame would reach now.
+    /// Returns the incarnation of `to` that a frame from `from` would reach now.
     fn reaches(&self, from: NodeId, to: NodeId) -> Option<u64> {
         self.ports.get(&to).filter(|_| !self.is_cut(from, to)).map(|port| port.life)
     }
 
-    /// Tells a sender what has become of its connection.
+    /// Updates a sender's view of its connection, and reports any change as a transport event.
     pub(super) fn probe(&mut self, from: NodeId, to: NodeId) {
         // A cut ends without an event of its own, but a probe always follows.
         if self.is_partitioned && !self.network.has_cuts(self.now()) {
@@ -186,7 +185,7 @@ impl Sockets {
     }
 }
 
-/// The transport of one process. It knows all machines of the simulation, and needs no addresses.
+/// The transport of one process. It reaches all machines of the simulation, and needs no addresses.
 pub struct SimulatedTransport {
     pub(super) sockets: Shared<Sockets>,
     pub(super) node: NodeId,

@@ -1,4 +1,4 @@
-//! [`Process`]: what code in a simulated process can ask of the simulator.
+//! [`Process`]: the simulator's interface for code that runs in a simulated process.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;
@@ -14,19 +14,19 @@ use crate::Random;
 use crate::recording::{Event, Kind};
 use crate::shared::Shared;
 
-/// What the simulator has done to a machine's disk.
+/// The fault state of a machine's disk.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Condition {
     pub(super) stalled_until: Duration,
-    /// Until then it has planned faults.
+    /// End of the injected faults.
     pub(super) struck_until: Duration,
-    /// It has had some during this life of the process.
+    /// Whether the disk had a fault during this incarnation of the process.
     pub(super) is_struck: bool,
-    /// It is to stop amid a write of this process.
+    /// Whether the power will fail during one of the next writes.
     pub(super) is_doomed: bool,
 }
 
-/// One life of a machine's process, from a start to the next crash. A clone is another handle.
+/// A shared handle to one incarnation of a machine's process, from its start to its end.
 #[derive(Clone)]
 pub struct Process {
     pub(super) node: NodeId,
@@ -35,58 +35,58 @@ pub struct Process {
     pub(super) clock: SimulatedClock,
     pub(super) scheduler: Shared<Scheduler>,
     pub(super) condition: Shared<Condition>,
-    /// Why it ends after this turn.
+    /// The cause of the exit that follows the current poll.
     pub(super) exit: Shared<Option<String>>,
 }
 
 impl Process {
-    /// Its node.
+    /// Returns the id of the process's node.
     pub const fn id(&self) -> NodeId {
         self.node
     }
 
-    /// How often a process was started on this machine, this one included.
+    /// Returns the number of starts on this machine, including the start of this process.
     pub const fn life(&self) -> u64 {
         self.life
     }
 
-    /// A seed that no other process and no other life has.
+    /// Returns a seed that is unique to this node and incarnation.
     pub fn seed(&self) -> u64 {
         self.random("seed").next()
     }
 
-    /// A stream of random numbers. In one life the same name gives the same stream.
+    /// Returns a random stream. Within one incarnation, the same name gives the same stream.
     pub fn random(&self, name: &str) -> Random {
         self.chance.stream(name, 0)
     }
 
-    /// Its clocks.
+    /// Returns the clocks of the process.
     pub fn clock(&self) -> SimulatedClock {
         self.clock.clone()
     }
 
-    /// True time since the start of the simulation, for checkers. It stands still during a turn.
+    /// Returns the true time since the start of the simulation, for checkers. It does not advance while the process is polled.
     pub fn now(&self) -> Duration {
         self.scheduler.lock().queue.elapsed()
     }
 
-    /// A number above all that any process got before: the order of calls and answers in a history.
+    /// Returns a logical timestamp that is greater than all earlier timestamps of all processes. It orders invocations and responses in a history.
     pub fn stamp(&self) -> u64 {
         self.scheduler.lock().queue.next_sequence()
     }
 
-    /// Whether the faults are over: see [`Simulation::calm`](super::Simulation::calm).
+    /// Returns whether faults have stopped. See [`Simulation::stop_faults`](super::Simulation::stop_faults).
     pub fn is_calm(&self) -> bool {
         self.scheduler.lock().faults.stopped_at().is_some()
     }
 
-    /// Whether its disk has had a fault in this life. If not, an error of the storage is a bug.
+    /// Returns whether the disk had a fault during this incarnation. Without a fault, a storage error is a bug.
     pub fn may_disk_fail(&self) -> bool {
         let condition = self.condition.lock();
         condition.is_struck || condition.is_doomed
     }
 
-    /// Writes a line into the journal.
+    /// Adds a line to the journal, prefixed with the node's id.
     pub fn tell(&self, what: impl Display) {
         let line = format!("node {}: {what}", self.node);
         self.scheduler.lock().log(Kind::Note, Some(self.node), line);
@@ -99,17 +99,17 @@ impl Process {
         scheduler.journal.record(|| complete(Event::when(now, kind).on(self.node)));
     }
 
-    /// Ends the process after this turn. It is started again a little later, as a supervisor would do.
+    /// Ends the process after the current poll. The process is restarted a little later, as by a supervisor.
     pub fn exit(&self, cause: impl Display) {
         self.exit.lock().get_or_insert_with(|| cause.to_string());
     }
 
-    /// Waits so long, by the process's clock.
+    /// Sleeps for `wait` on the process's clock.
     pub async fn sleep(&self, wait: Duration) {
         self.timeout(wait, std::future::pending::<()>()).await;
     }
 
-    /// The result of `work`, or `None` if it takes longer than `limit` by the process's clock.
+    /// Returns the output of `work`, or `None` if `work` takes longer than `limit` on the process's clock.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let (deadline, mut timer, mut work) = (self.clock.now() + limit, self.clock.timer(), pin!(work));
         poll_fn(|cx| match work.as_mut().poll(cx) {

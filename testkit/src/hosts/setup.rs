@@ -1,4 +1,4 @@
-//! [`Setup`]: the machines of a simulation, and how they behave without faults.
+//! [`Setup`]: the machines of a simulation, and their behaviour without faults.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,31 +7,31 @@ use crate::kernel::delay::Resolution;
 use crate::kernel::disk::DiskLatency;
 use crate::kernel::network::{FrameOrder, LinkModel};
 
-/// What a [`Simulation`](super::Simulation) begins with. Take [`Setup::new`], and change the fields that you need.
+/// The configuration of a [`Simulation`](super::Simulation). Start from [`Setup::new`], and change the fields that you need.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Setup {
-    /// All that is left to chance follows from it.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// The number of machines. They are the nodes 1, 2 and so on.
+    /// Number of machines. Their node ids start at 1.
     pub nodes: u64,
-    /// The network at the start, and in the calm.
+    /// The network's delay and fault rates at the start and in the recovery phase.
     pub weather: Weather,
-    /// How long a disk takes to write and sync what has queued.
+    /// Time that a disk takes to write and sync all queued batches.
     pub disk_delay: RangeInclusive<Duration>,
-    /// How long a process that has work waits for its turn. What happens meanwhile is handled in the same turn.
+    /// Scheduling delay: the time from the wake-up of a process until it is polled. That poll also handles all wake-ups in between.
     pub turn_delay: RangeInclusive<Duration>,
-    /// How much faster or slower than true time a monotonic clock may run, in millionths.
+    /// Maximum drift of a monotonic clock from true time, in parts per million.
     pub drift_ppm_max: u64,
-    /// How far a wall clock may be off without a fault. It stays within `wall_bound`, too.
+    /// Maximum skew of a wall clock without a fault. The skew also stays within `wall_bound`.
     pub wall_skew_max: Duration,
-    /// The error that wall clocks state in [`Clock::wall_bound`](consensus_api::Clock::wall_bound).
+    /// The error bound that wall clocks report in [`Clock::wall_bound`](consensus_api::Clock::wall_bound).
     pub wall_bound: Option<Duration>,
-    /// The longest that a fault lasts which the simulator draws.
+    /// Maximum duration of a random fault.
     pub fault_duration_max: Duration,
-    /// How long [`Simulation::call`](super::Simulation::call) waits before it fails the run.
+    /// Timeout of [`Simulation::call`](super::Simulation::call), after which the run fails.
     pub patience: Duration,
-    /// Whether the journal is printed as it is written.
+    /// Whether each journal line is also printed to standard error.
     pub tells: bool,
     /// Bit mask of the random faults to skip, by their number in the run; only the first 64 can be skipped. It applies to
     /// [`Simulation::run_with_faults`](super::Simulation::run_with_faults) and [`groups::run`](crate::groups::run).
@@ -39,7 +39,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// So many machines on a local network, with quick disks and good clocks.
+    /// Returns a setup of `nodes` machines on a local network, with fast disks and accurate clocks.
     pub const fn new(seed: u64, nodes: u64) -> Self {
         Self {
             seed,
@@ -64,23 +64,23 @@ impl Setup {
     }
 }
 
-/// What the network does to frames. Odds of 0 mean never.
+/// The delay and the fault rates of the network. A field `*_one_in` is a probability of 1/n; 0 means never.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Weather {
-    /// How long a frame travels. The frames of a lane keep their order, except for late ones and duplicates.
+    /// Delay of a frame. The frames of a lane stay in order, except for late frames and duplicates.
     pub delay: RangeInclusive<Duration>,
-    /// One frame in so many is lost, and nobody is told.
+    /// Rate of frames that are lost silently.
     pub lost_one_in: u64,
-    /// One frame in so many arrives a second time, late.
+    /// Rate of frames that are duplicated. The duplicate is late.
     pub doubled_one_in: u64,
-    /// One frame in so many is late, and others overtake it.
+    /// Rate of frames that are late, so that later frames overtake them.
     pub late_one_in: u64,
-    /// How late a frame may be.
+    /// Maximum extra delay of a late frame.
     pub lateness_max: Duration,
 }
 
 impl Weather {
-    /// Every frame arrives once, in order, within a millisecond.
+    /// A network without faults: every frame arrives once, in order, within 1 ms.
     pub const FAIR: Self = Self {
         delay: Duration::from_micros(100)..=Duration::from_millis(1),
         lost_one_in: 0,

@@ -1,4 +1,4 @@
-//! [`Simulation`]: machines, a network and virtual time, and the loop that moves them.
+//! [`Simulation`]: the machines, the network and the event loop.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -23,25 +23,25 @@ use crate::kernel::network::Network;
 use crate::recording::{Kind, Recording};
 use crate::shared::Shared;
 
-/// How long a supervisor waits before it starts a process that has exited.
+/// Delay before a process that has exited is restarted, as by a supervisor.
 const RESTART_DELAY: Duration = Duration::from_millis(200);
-/// So many lines of the journal come with a failure.
+/// Number of journal lines in a failure message.
 const FAILURE_LINES_MAX: usize = 40;
 
-/// Processes on machines of their own, in one thread and in virtual time. `A` is what a process's program returns once it has started.
+/// A set of processes, each on its own machine, in one thread and in virtual time. `A` is the value that a process's program returns at its start.
 ///
-/// Nothing happens between calls. A method that takes a node panics if the simulation has no such machine.
+/// Time advances only inside the methods that run the simulation. A method that takes a node panics if there is no such machine.
 pub struct Simulation<A> {
     pub(super) setup: Setup,
     pub(super) scheduler: Shared<Scheduler>,
     pub(super) sockets: Shared<Sockets>,
     pub(super) machines: BTreeMap<NodeId, Machine<A>>,
-    /// For the faults that it draws.
+    /// The stream for random faults.
     pub(super) chance: Random,
     turns: Random,
 }
 
-/// Work that was spawned on a process.
+/// A handle to a task that was spawned on a process.
 #[derive(Debug)]
 pub struct Task<T> {
     result: Shared<Option<T>>,
@@ -49,21 +49,21 @@ pub struct Task<T> {
 }
 
 impl<T> Task<T> {
-    /// Whether it is done, has died with its process, or found none.
+    /// Returns whether the task has finished, has died with its process, or never started because the machine was down.
     pub fn is_over(&self) -> bool {
         self.handle.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Its result, once.
+    /// Takes the task's result. Returns `None` if the task has not finished, or the result was taken before.
     pub fn take(&self) -> Option<T> {
         self.result.lock().take()
     }
 }
 
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// Gives each machine the disk that `disk` makes from a seed, and starts `program` on all.
+    /// Creates the machines, and starts `program` on each. `disk` creates a machine's disk from a seed.
     ///
-    /// The program runs at every start of a process, within its runtime. What it returns is kept for as long as the process lives. If it
+    /// The program runs at every start of a process, inside the process's runtime. Its result is kept until the process ends. If the program
     /// returns an error, the process [exits](Process::exit).
     pub fn new<D, P, F>(setup: Setup, mut disk: impl FnMut(u64) -> D, program: P) -> Self
     where
@@ -88,47 +88,47 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         simulation
     }
 
-    /// The seed of the run.
+    /// Returns the seed of the run.
     pub const fn seed(&self) -> u64 {
         self.setup.seed
     }
 
-    /// All machines.
+    /// Returns the ids of all machines.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.machines.keys().copied().collect()
     }
 
-    /// True time since the start.
+    /// Returns the true time since the start.
     pub fn now(&self) -> Duration {
         self.scheduler.lock().queue.elapsed()
     }
 
-    /// What a process's program returned. `None` while the machine is down, or the program has not returned.
+    /// Returns the result of a process's program. Returns `None` while the machine is down, or the program has not returned yet.
     pub fn app(&self, node: impl Into<NodeId>) -> Option<A> {
         self.machines.get(&node.into())?.running.as_ref()?.app.lock().clone()
     }
 
-    /// The process on a machine, unless it is down.
+    /// Returns the process on a machine, or `None` while the machine is down.
     pub fn process(&self, node: impl Into<NodeId>) -> Option<Process> {
         Some(self.machines.get(&node.into())?.running.as_ref()?.process.clone())
     }
 
-    /// What the processes have sent so far.
+    /// Returns the totals of the traffic so far.
     pub fn traffic(&self) -> Traffic {
         self.sockets.lock().traffic()
     }
 
-    /// A hash of all that has happened: the time of each event, and what each frame says. Equal seeds give equal digests.
+    /// Returns a hash of the times of all events and the contents of all frames. Equal seeds give equal digests.
     pub fn digest(&self) -> u64 {
         self.scheduler.lock().digest()
     }
 
-    /// The latest faults, starts and exits, and what was told, a line each.
+    /// Returns the last lines of the journal: faults, starts, exits and logged messages.
     pub fn journal(&self) -> String {
         self.scheduler.lock().last_lines(usize::MAX)
     }
 
-    /// Writes a line into the journal.
+    /// Adds a line to the journal.
     pub fn tell(&self, what: impl Display) {
         self.log_event(Kind::Note, None, what);
     }
@@ -163,7 +163,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.scheduler.lock().journal.take_recording()
     }
 
-    /// Fails the run: panics with the seed, the time and the end of the journal.
+    /// Fails the run: records a violation, and panics with the seed, the time and the last lines of the journal.
     #[track_caller]
     pub fn fail(&self, what: impl Display) -> ! {
         let what = what.to_string();
@@ -176,13 +176,13 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         panic!("seed {} at {:.6} s: {what}\n{journal}", self.seed(), self.now().as_secs_f64())
     }
 
-    /// Lets so much time pass.
+    /// Runs the simulation for `duration`.
     pub fn run_for(&mut self, duration: Duration) {
         let end = self.now().saturating_add(duration);
         while self.step(end) {}
     }
 
-    /// Lets time pass until `holds`, which is asked after every event, but for no longer than `limit`. Returns whether it holds.
+    /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after every event. Returns its last result.
     pub fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now().saturating_add(limit);
         while !holds(self) {
@@ -193,7 +193,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         true
     }
 
-    /// Spawns a task on a process. It begins once the program has returned, and dies with the process.
+    /// Spawns a task on a process. The task starts once the program has returned, and dies with the process.
     pub fn spawn<T, F>(
         &mut self,
         node: impl Into<NodeId>,
@@ -221,7 +221,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         Task { result, handle }
     }
 
-    /// Spawns a task and lets time pass until it is over. `None` if the process is down or dies. Fails the run after [`Setup::patience`].
+    /// Spawns a task, and runs until it ends. Returns `None` if the process is down or dies. Fails the run after the timeout [`Setup::patience`].
     #[track_caller]
     pub fn call<T, F>(
         &mut self,
@@ -240,7 +240,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         task.take()
     }
 
-    /// Starts a machine's process, unless it runs.
+    /// Starts a machine's process, unless it is running.
     pub fn start(&mut self, node: impl Into<NodeId>) {
         let node = node.into();
         if self.machine(node).running.is_some() {
@@ -284,11 +284,11 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.machines.get_mut(&node).unwrap_or_else(|| panic!("there is no node {node}: use 1 to {nodes}"))
     }
 
-    /// Ends a machine's process at once, and plans its next start.
+    /// Ends a machine's process immediately. Schedules a restart if `down_for` is set.
     pub(super) fn end(&mut self, node: NodeId, end: End, down_for: Option<Duration>) {
         let how = if end == End::Kill { "is killed" } else { "loses power" };
         self.log_event(Kind::Stop, node, format_args!("node {node} {how}"));
-        // Network and disk first: whatever the tasks do while they are dropped must have no effect.
+        // Disconnect the network and the disk first, so that the destructors of the tasks have no effect.
         self.sockets.lock().close_port(node, end == End::PowerLoss);
         let machine = self.machine(node);
         machine.installation.end(end);
@@ -300,13 +300,13 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         }
     }
 
-    /// Ends a process whose disk was to stop amid a write. Returns whether it was.
+    /// Executes the pending crash of a process. Returns false if no crash was pending.
     pub(super) fn meet_doom(&mut self, node: NodeId) -> bool {
         let doom = self.machine(node).running.as_ref().and_then(|running| running.doom);
         doom.map(|doom| self.end(node, doom.end, doom.down_for)).is_some()
     }
 
-    /// Handles the next event. Returns `false` if there is none until `end`.
+    /// Handles the next event. Returns false if no event is due by `end`.
     fn step(&mut self, end: Duration) -> bool {
         let now = self.now();
         for (node, machine) in &mut self.machines {

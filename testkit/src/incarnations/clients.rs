@@ -9,12 +9,12 @@ use super::service::Replica;
 use super::world::World;
 use crate::shared::Shared;
 
-/// Longer than a run, so that only a new incarnation ends a session.
+/// Idle timeout of a session. It is longer than a run, so that only a new incarnation ends a session.
 const IDLE_MAX_MS: u64 = 3_600_000;
 
 #[derive(Default)]
 pub(super) struct Client {
-    /// Its session, and the incarnation that opened it.
+    /// The client's session, and the incarnation that opened the session.
     session: Option<(SessionId, usize)>,
     sequence: u64,
     /// The command without a response, and the incarnation that it was sent to.
@@ -22,7 +22,7 @@ pub(super) struct Client {
 }
 
 impl World {
-    /// The sequence number and the command that a client sends next. It retries a command only within one incarnation.
+    /// Returns the sequence number and the command that a client sends next. A command is retried only within one incarnation.
     fn next_command(&mut self, client: usize, incarnation: usize) -> (u64, u64) {
         let client = &mut self.clients[client];
         if let Some((command, _)) = client.pending.filter(|(_, sent_to)| *sent_to == incarnation) {

@@ -1,10 +1,10 @@
-//! [`History`]: the one sequence of states that the replicas of an incarnation may go through.
+//! [`History`]: the single sequence of states that the replicas of an incarnation may pass through.
 
 use std::collections::BTreeSet;
 
 use super::Law;
 
-/// A law, and how it was violated.
+/// The result of a check. An error has the violated property and a description.
 pub(super) type Checked = Result<(), (Law, String)>;
 
 pub(super) struct History {
@@ -36,7 +36,7 @@ impl History {
         Err((Law::Agreement, format!("has {state:?}, not {len_min} or more values of {:?}", self.values)))
     }
 
-    /// A replica applies a command to this state.
+    /// Checks that a replica may apply `command` to `state`, and records the command.
     pub(super) fn apply(&mut self, state: &[u64], command: u64) -> Checked {
         if !self.sent.contains(&command) {
             return Err((Law::Isolation, format!("applies command {command} of another incarnation")));
@@ -55,7 +55,7 @@ impl History {
         Ok(())
     }
 
-    /// A client got a response to its command: a command, and its position in the state.
+    /// Checks a client's response to `command`. The response contains a command and that command's position in the state.
     pub(super) fn acknowledge(&mut self, command: u64, (answered, position): (u64, u64)) -> Checked {
         if answered != command {
             return Err((

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::world::World;
 use crate::shared::Shared;
 
-/// The state: each command appends itself.
+/// A state machine that appends each command to a list.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Values(pub(super) Vec<u64>);
 
@@ -52,7 +52,7 @@ impl StateMachine for Machine {
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         self.values.restore(from)?;
         let mut world = self.world.lock();
-        // An initial member with a wrong backup restores it before it can compare it.
+        // An initial member with a wrong backup must restore the backup before it can detect the mismatch.
         if world.places.get(&self.node).is_none_or(|place| !place.has_wrong_backup) {
             let checked = world.histories[self.incarnation].check_state(&self.values.0);
             world.report(self.node, checked);

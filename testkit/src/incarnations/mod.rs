@@ -58,40 +58,40 @@ impl fmt::Display for Law {
 pub struct Plan {
     /// The source of all randomness.
     pub seed: u64,
-    /// The only law to check. `None` checks all laws.
+    /// The only property to check. `None` checks all properties.
     pub watched_by: Option<Law>,
-    /// Whether the journal is printed as it is written.
+    /// Whether each journal line is also printed to standard error.
     pub tells: bool,
 }
 
 impl Plan {
-    /// A run of this seed that checks all laws.
+    /// Returns a plan for `seed` that checks all properties.
     pub const fn new(seed: u64) -> Self {
         Self { seed, watched_by: None, tells: false }
     }
 }
 
-/// The result of a run in which all laws held.
+/// The result of a run in which all properties held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Report {
     /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
     pub digest: u64,
-    /// How often each kind of event occurred.
+    /// Number of hits of each coverage mark.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
-/// A run in which a law was violated, or something panicked.
+/// The failure of a run: a violated property or a panic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Failed {
-    /// The law; `None` after a panic.
+    /// The violated property, or `None` after a panic.
     pub law: Option<Law>,
-    /// The seed, what was seen, and the end of the journal.
+    /// The seed, the observed state, and the last lines of the journal.
     pub what: String,
 }
 
-/// Runs a plan on engine `E`, on the disks that `disk` makes from seeds. The disks must support
+/// Runs a plan on engine `E`. `disk` creates each machine's disk from a seed. The disks must support
 /// [`DiskFault::Wiped`](crate::hosts::DiskFault::Wiped).
 ///
 /// # Errors

@@ -10,13 +10,13 @@ use super::world::{Backup, Job, Place};
 use crate::hosts::DiskFault;
 
 const INCARNATIONS: usize = 3;
-/// The longest time until the operator corrects a mistake.
+/// Maximum time until the operator corrects a mistake.
 const MISTAKE_MILLIS_MAX: u64 = 6000;
 
 /// The state that an initial member begins with.
 #[derive(Clone)]
 enum Source {
-    /// The state of its state machine. No values are the blank state.
+    /// The initial values of the state machine. An empty list is the blank state.
     Given(Vec<u64>),
     Restored(Backup),
 }
@@ -28,7 +28,7 @@ impl Scenario {
             let mut hosts = self.simulation.nodes();
             hosts.rotate_left(self.chance.below(4) as usize);
             let (initial, others) = hosts.split_at([1, 2, 3, 3][self.chance.below(4) as usize]);
-            // A sole initial member with an old log is the old group.
+            // A sole initial member with an old log would simply continue the old group.
             if stale.is_some_and(|stale| initial == [stale]) {
                 self.delete(stale.take());
             }
@@ -98,14 +98,14 @@ impl Scenario {
         }
     }
 
-    /// Values that differ from all commands.
+    /// Draws initial values that differ from all commands.
     fn draw_values(&mut self) -> Vec<u64> {
         (0..self.chance.between(2, 5)).map(|_| self.chance.next() | 1 << 63).collect()
     }
 
     fn draw_other_source(&mut self, right: &Source) -> Source {
         match (right, self.draw_source()) {
-            // The same bytes in another order.
+            // A reversed state has the same length and the same bytes, in another order.
             (Source::Given(values), Source::Given(_)) if !values.is_empty() && self.chance.one_in(2) => {
                 Source::Given(values.iter().rev().copied().collect())
             }

@@ -1,4 +1,4 @@
-//! [`Scenario`]: lets time pass, with clients and random faults, and checks the laws meanwhile.
+//! [`Scenario`]: advances time with clients and random faults, and checks the properties meanwhile.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::shared::Shared;
 
 const HOSTS: u64 = 4;
 const TICK: Duration = Duration::from_millis(50);
-/// Faults end if a step of the operator has taken this long.
+/// Duration of an operator's step after which faults stop.
 const FAULTS_MAX: Duration = Duration::from_secs(5);
-/// The time that a step may take without faults.
+/// Timeout of an operator's step, from the time at which faults stop.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
-/// The operator gives up an attempt after this time, and begins the next.
+/// Timeout of one attempt, after which the operator retries.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const FAULTS: [Fault; 8] = [
     Fault::Crash,
@@ -34,10 +34,10 @@ const FAULTS: [Fault; 8] = [
 pub(super) struct Scenario {
     pub(super) simulation: Simulation<Slot>,
     pub(super) world: Shared<World>,
-    /// For the operator's decisions.
+    /// The stream for the operator's decisions.
     pub(super) chance: Random,
     pub(super) can_add_members: bool,
-    /// For clients and faults.
+    /// The stream for clients and faults.
     background: Random,
     /// The mean number of ticks between faults; 0 for a run without faults of machines.
     fault_ticks: u64,
@@ -67,7 +67,7 @@ impl Scenario {
         }
     }
 
-    /// The replica that runs on a host.
+    /// Returns the replica that runs on `host`.
     pub(super) fn replica(&self, host: NodeId) -> Option<Replica> {
         self.simulation.app(host)?.lock().clone()
     }
@@ -85,7 +85,7 @@ impl Scenario {
         })
     }
 
-    /// Lets up to this many milliseconds pass.
+    /// Runs for a random time of up to `millis_max` milliseconds.
     pub(super) fn pass(&mut self, millis_max: u64) {
         let end = self.simulation.now() + Duration::from_millis(self.chance.below(millis_max));
         while self.simulation.now() < end {
@@ -93,7 +93,7 @@ impl Scenario {
         }
     }
 
-    /// Lets time pass until a step of the operator is done.
+    /// Runs until the operator's step is done.
     pub(super) fn until(&mut self, step: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
         self.simulation.tell(format_args!("the operator waits until {step}"));
         let (calm_at, mut is_calm) = (self.simulation.now() + FAULTS_MAX, false);
@@ -133,7 +133,7 @@ impl Scenario {
         });
     }
 
-    /// Makes a machine lose power during one of its next writes, in runs with faults.
+    /// In runs with faults, sometimes cuts a machine's power during one of its next writes.
     pub(super) fn maybe_crash(&mut self, host: NodeId) {
         if self.fault_ticks > 0 && self.chance.one_in(3) {
             self.world.lock().count("crashes at a bootstrap");

@@ -1,4 +1,4 @@
-//! The program of every process: a host that follows the operator's orders.
+//! The program of every process: a host that executes the operator's jobs.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::world::{CLUSTER, GROUP, Job, Place, World};
 use crate::hosts::{Boot, BootError, Process};
 use crate::shared::Shared;
 
-/// How often a host reads its orders.
+/// Interval at which a host checks for jobs.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A running replica, and the incarnation that its log belongs to.
@@ -25,7 +25,7 @@ pub(super) struct Replica {
 /// The replica of a process, if one runs.
 pub(super) type Slot = Shared<Option<Replica>>;
 
-/// Starts a host. If a job needs the storage alone, the process does that job and exits instead.
+/// Starts a host. If a job needs exclusive access to the storage, the process performs that job and exits instead.
 pub(super) async fn boot<E: Engine, S: GroupStorage>(
     Boot { process, storage, transport }: Boot<S>,
     world: Shared<World>,
@@ -90,7 +90,7 @@ impl<E: Engine> Service<E> {
         }
     }
 
-    /// Starts the replica, if it should run and does not.
+    /// Starts the replica if it should be running and is not.
     fn supervise(&self) {
         let id = self.process.id();
         let Some(place) = self.world.lock().places.get(&id).cloned() else { return };
@@ -122,7 +122,7 @@ impl<E: Engine> Service<E> {
         }
     }
 
-    /// Ends the process after a failure, which only a fault of its disk excuses.
+    /// Ends the process after a failure. The failure is a violation unless the disk had a fault.
     fn failed(&self, what: &str) {
         if !self.process.may_disk_fail() {
             self.world.lock().report(self.process.id(), Err((Law::Progress, what.to_owned())));

@@ -1,4 +1,4 @@
-//! Backups and restores on the storage of a host that is down. They write what `restore_backup` writes, without its thread.
+//! Backups and restores on the storage of a stopped host. A restore writes the same data as `restore_backup`, but uses no thread.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -47,7 +47,7 @@ impl<S: GroupStorage> Tool<S> {
         Ok(Backup { index, bytes: bytes.into(), values: applier.machine().0.clone() })
     }
 
-    /// Replaces the log with a new log that begins behind the backup.
+    /// Replaces the log with a new log that starts after the backup's last index.
     pub(super) async fn restore(mut self, backup: Backup, members: Vec<NodeId>) -> Result<(), BootError> {
         let removal = self.storage.remove(GROUP);
         self.drive(removal).await?;
@@ -69,7 +69,7 @@ impl<S: GroupStorage> Tool<S> {
         Ok(log)
     }
 
-    /// Waits for `work`, and does the storage's shared work meanwhile, as a host would.
+    /// Awaits `work`, and polls the storage's shared work meanwhile, as a host would.
     async fn drive<T>(
         &mut self,
         work: impl Future<Output = Result<T, StorageError>>,

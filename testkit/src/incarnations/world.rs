@@ -1,4 +1,4 @@
-//! [`World`]: what outlives the processes: the operator's orders, the backups, the clients, and the records of the checkers.
+//! [`World`]: the state that outlives the processes: the operator's jobs, the backups, the clients, and the checkers' records.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +16,12 @@ pub(super) const GROUP: GroupId = GroupId(7);
 
 #[derive(Default)]
 pub(super) struct World {
-    /// The hosts that are to run a replica.
+    /// The hosts that should run a replica.
     pub(super) places: BTreeMap<NodeId, Place>,
     /// Unfinished jobs. A host with a job starts no replica.
     pub(super) jobs: BTreeMap<NodeId, Job>,
     pub(super) backups: Vec<Backup>,
-    /// By incarnation.
+    /// The history of each incarnation.
     pub(super) histories: Vec<History>,
     pub(super) clients: Vec<Client>,
     /// The client that each session ID was given to.
@@ -33,22 +33,22 @@ pub(super) struct World {
     pub(super) counts: Counts,
 }
 
-/// How a host starts its replica.
+/// The settings with which a host starts its replica.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Place {
     /// The incarnation that the log belongs to.
     pub(super) incarnation: usize,
     /// The initial members. Empty for a replica that waits to be added.
     pub(super) members: Vec<NodeId>,
-    /// The state that the state machine is given.
+    /// The initial values of the state machine.
     pub(super) given: Vec<u64>,
     pub(super) has_wrong_backup: bool,
 }
 
-/// Work on the log of a host.
+/// An operation on the log of a host.
 #[derive(Clone)]
 pub(super) enum Job {
-    /// The running host removes the log, and starts no replica until it gets a new place.
+    /// The running host removes the log, and starts no replica until it gets a new placement.
     Delete,
     /// A tool copies the newest snapshot while the host is down.
     Backup,
@@ -65,7 +65,7 @@ pub(super) struct Backup {
 }
 
 impl World {
-    /// The newest incarnation.
+    /// Returns the number of the newest incarnation.
     pub(super) fn incarnation(&self) -> usize {
         self.histories.len().saturating_sub(1)
     }
@@ -74,7 +74,7 @@ impl World {
         hit(&mut self.counts, what);
     }
 
-    /// Records the result of a check of this node.
+    /// Records the result of a check on `node`.
     pub(super) fn report(&mut self, node: NodeId, checked: Checked) {
         if let Err((law, what)) = checked {
             self.violate(law, format!("node {node} {what}"));

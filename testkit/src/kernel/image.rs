@@ -1,4 +1,4 @@
-//! [`Image`]: what a log holds, entries and all, as a plain value.
+//! [`Image`]: the complete contents of a log, as a plain value.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,7 +7,7 @@ use consensus_api::{Batch, Entry, Index, LogSummary};
 
 use crate::model::Model;
 
-/// What a log holds, with the summary that a storage would report of it.
+/// The contents of a log, together with the [`LogSummary`] that a storage would report for them.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Image {
     outline: LogSummary,
@@ -15,7 +15,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// What a storage reports.
+    /// Builds an image from the summary and the entries that a storage reports.
     pub(crate) fn of(outline: LogSummary, entries: Vec<Entry>) -> Self {
         let LogSummary { compacted, compacted_generation, watermark, .. } = outline;
         let (hard_state, snapshot) = (outline.hard_state.clone(), outline.snapshot.clone());
@@ -26,7 +26,7 @@ impl Image {
         }
     }
 
-    /// Takes a batch into account.
+    /// Applies the operations of `batch`.
     pub fn write(&mut self, batch: Batch) {
         for op in batch.ops() {
             self.outline.replay(op);
@@ -44,7 +44,7 @@ impl Image {
         self.entries().range(range).take_while(fits).map(|(_, entry)| entry.clone()).collect()
     }
 
-    /// Whether both hold the same, save for hints.
+    /// Returns whether both images are equal, ignoring the watermark, which is only a hint.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         let without_hints = |image: &Self| {
             let mut outline = image.outline.clone();
@@ -54,18 +54,18 @@ impl Image {
         self.entries() == other.entries() && without_hints(self) == without_hints(other)
     }
 
-    /// Whether it holds this entry: in the log, or in a snapshot that covers it.
+    /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot covers the index.
     pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
         let in_log = self.entries().get(&index).is_some_and(|entry| essence(entry) == expected);
         in_log || self.outline.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
     }
 
-    /// Its shape.
+    /// Returns the log summary.
     pub fn outline(&self) -> &LogSummary {
         &self.outline
     }
 
-    /// Its entries.
+    /// Returns the entries by index.
     pub fn entries(&self) -> &BTreeMap<Index, Entry> {
         &self.model.entries
     }

@@ -1,4 +1,4 @@
-//! Histories known to be good and bad, small ones by trying every order, and large ones.
+//! Tests of the checker: known histories, small histories compared with a brute-force search, and large histories.
 
 use super::*;
 use crate::Random;
@@ -58,7 +58,7 @@ fn a_value_that_was_never_written_is_never_seen() {
     assert_eq!(check(&twice), Err(NotLinearizable::WrittenTwice { value: 5 }));
 }
 
-/// Every order that agrees with real time, one by one.
+/// Returns whether some order of the calls in `left` is consistent with real time and explains all reads, by brute force.
 fn by_trying(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> bool {
     if left.iter().all(|at| calls[*at].answered.is_none()) {
         return true;
@@ -110,7 +110,7 @@ fn small_histories_get_the_verdict_of_trying_every_order() {
     assert!(good > 300 && bad > 300, "{good} good, {bad} bad: the test shows nothing");
 }
 
-/// What a real register shows to `clients` that overlap.
+/// Returns a linearizable history of `count` calls by `clients` concurrent clients.
 fn recorded(count: u64, clients: u64, random: &mut Random) -> Vec<Call> {
     let mut calls = Vec::new();
     let (mut value, mut free) = (None, vec![0; clients as usize]);
@@ -119,7 +119,7 @@ fn recorded(count: u64, clients: u64, random: &mut Random) -> Vec<Call> {
         now += random.below(3);
         let client = random.below(clients) as usize;
         let from = now.max(free[client]);
-        // It takes effect at `now`, or when its client is free.
+        // The call takes effect at `now`, or when its client is free.
         now = from;
         let (invoked, answered) =
             (from.saturating_sub(random.below(4)).max(free[client]), from + random.below(8));
@@ -141,7 +141,7 @@ fn ten_thousand_calls_to_one_register_are_checked_quickly() {
     for _ in 0..3 {
         let mut calls = recorded(10_000, 8, &mut random);
         assert_eq!(check(&calls), Ok(()));
-        // A value that was long gone is seen once more.
+        // Adds a stale read of the first written value.
         let (first, last) =
             (calls.iter().find(|call| matches!(call.action, Action::Write(_))).copied(), calls.len() - 1);
         let Some(Call { action: Action::Write(old), .. }) = first else { panic!("it wrote") };

@@ -1,22 +1,22 @@
-//! [`EngineDisk`]: what was submitted, and what of it is durable.
+//! [`EngineDisk`]: the submitted and the durable writes of a bare engine.
 
 use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 
 use crate::kernel::disk::Writes;
 use crate::kernel::image::Image;
 
-/// A disk that loses writes in a crash unless they were completed. Unlike the simulator's [`Disk`](crate::simulator::Disk) it holds
-/// a log only, and shows the pending writes, too: an engine alone has no cache to send entries from.
+/// The disk of a bare engine. A crash loses all writes that were not completed. Unlike the simulator's [`Disk`](crate::simulator::Disk), it
+/// stores only a log. It also exposes pending writes, because a bare engine has no cache to send entries from.
 #[derive(Clone, Default, Debug)]
 pub struct EngineDisk {
     writes: Writes,
-    /// Everything submitted.
+    /// The log with all submitted writes applied.
     view: Image,
     pub(crate) durable_seq: WriteSeq,
 }
 
 impl EngineDisk {
-    /// One on which this is durable.
+    /// Creates a disk on which `image` is durable.
     pub fn of(image: Image) -> Self {
         Self {
             view: image.clone(),
@@ -25,13 +25,13 @@ impl EngineDisk {
         }
     }
 
-    /// Begins a write.
+    /// Submits a write.
     pub fn submit(&mut self, seq: WriteSeq, batch: Batch) {
         self.view.write(batch.clone());
         self.writes.pending.push_back((seq, batch));
     }
 
-    /// How many writes are under way.
+    /// Returns the number of writes in flight.
     pub fn writes_pending(&self) -> usize {
         self.writes.pending.len()
     }
@@ -41,23 +41,23 @@ impl EngineDisk {
         self.writes.complete().inspect(|seq| self.durable_seq = *seq)
     }
 
-    /// Forgets everything that is not durable.
+    /// Discards all writes that are not durable.
     pub fn crash(&mut self) {
         self.writes.crash(0);
         *self = Self::of(std::mem::take(&mut self.writes.durable));
     }
 
-    /// What survives a crash.
+    /// Returns the contents that survive a crash.
     pub fn durable(&self) -> &Image {
         &self.writes.durable
     }
 
-    /// Everything written, durable or not.
+    /// Returns the contents including pending writes.
     pub fn view(&self) -> &Image {
         &self.view
     }
 
-    /// The entries that go with a message: up to the first hole, or the limit.
+    /// Returns the entries for a message: those in `range`, up to the first hole or the size limit.
     pub(crate) fn read(&self, range: EntryRange) -> Vec<Entry> {
         let entries = self.view.read(range.first..range.last.next(), range.bytes_max);
         let follows = |(index, entry): &(Index, Entry)| entry.index == *index;

@@ -1,4 +1,4 @@
-//! [`Links`]: which members reach each other, for tests of partial connectivity.
+//! [`Links`]: network topologies for tests of partial connectivity.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -9,67 +9,66 @@ use consensus_api::Engine;
 use super::network::STEP;
 use super::{Cluster, timing, voters};
 
-/// Links that carry, each both ways.
+/// A set of working bidirectional links.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Links(BTreeSet<(u64, u64)>);
 
 impl Links {
-    /// These pairs reach each other.
+    /// Returns the links between these pairs of members.
     pub fn between(pairs: impl IntoIterator<Item = (u64, u64)>) -> Self {
         Self(pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect())
     }
 
-    /// The hub reaches all of these, and they reach only the hub.
+    /// Returns a star: `hub` reaches all `others`, and they reach only `hub`.
     pub fn star(hub: u64, others: impl IntoIterator<Item = u64>) -> Self {
         Self::between(others.into_iter().map(|other| (hub, other)))
     }
 
-    /// Of members 1 ..= `count`, each reaches its neighbours only.
+    /// Returns a chain of the members `1..=count`: each member reaches only its neighbours.
     pub fn chain(count: u64) -> Self {
         Self::between((1..count).map(|one| (one, one + 1)))
     }
 
-    /// These links, and those.
+    /// Returns the union of both sets of links.
     #[must_use]
     pub fn and(mut self, others: Self) -> Self {
         self.0.extend(others.0);
         self
     }
 
-    /// How many members this one reaches, itself among them.
+    /// Returns the number of members that `id` reaches, including itself.
     pub fn reach(&self, id: u64) -> usize {
         1 + self.0.iter().filter(|(from, _)| *from == id).count()
     }
 }
 
-/// Elections depend on chance, so each case runs so often.
+/// The seeds that each case runs with, because election timeouts are random.
 const SEEDS: std::ops::Range<u64> = 0..12;
 
-/// The time after which a member may be elected that gets no messages from now on: one election timeout.
+/// Returns the range of times after which a member that receives no further messages may be elected: one election timeout.
 pub fn one_timeout() -> RangeInclusive<Duration> {
     timing().election_timeout_min..=timing().election_timeout_max + timing().heartbeat
 }
 
-/// The same for a member that still follows a leader without a quorum: that leader steps down after the
-/// shortest timeout, and only then the member begins to wait.
+/// Returns the range of times after which a follower of a leader without a quorum may be elected. That leader steps down after the
+/// shortest election timeout, and only then the follower's own timeout starts.
 pub fn two_timeouts() -> RangeInclusive<Duration> {
     let (first, second) = (timing().election_timeout_min, one_timeout());
     first + *second.start()..=first + *second.end()
 }
 
 impl<E: Engine> Cluster<E> {
-    /// Clusters of so many voters, each with another seed.
+    /// Returns several clusters of `count` voters, each with another seed.
     pub fn many(count: u64) -> impl Iterator<Item = Self> {
         SEEDS.map(move |seed| Self::founded(voters(1..=count), seed))
     }
 
-    /// As [`run`](Self::run), on these links.
+    /// Runs for `time`, and delivers packets only on `links`.
     pub fn run_on(&mut self, time: Duration, links: &Links) {
         self.run_where(time, |from, to| links.0.contains(&(from, to)));
     }
 
-    /// The leader that commits a new entry on these links, and how long that took; `None` if there is none
-    /// within four of the longest election timeouts.
+    /// Runs on `links` until a leader commits a new entry. Returns that leader and the time taken, or `None` after 4 of the longest election timeouts.
     pub fn until_committed(&mut self, links: &Links) -> Option<(u64, Duration)> {
         let before = self.committed.len();
         let mut took = Duration::ZERO;
@@ -87,7 +86,7 @@ impl<E: Engine> Cluster<E> {
         None
     }
 
-    /// Checks that the current leader stays the leader for five of the longest election timeouts.
+    /// Asserts that `leader` stays the leader, in the same round, for 5 of the longest election timeouts.
     pub fn assert_stays(&mut self, links: &Links, leader: u64) {
         let round = self.round(leader);
         self.run_on(timing().election_timeout_max * 5, links);

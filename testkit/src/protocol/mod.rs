@@ -1,11 +1,11 @@
-//! [`Cluster`]: engines without nodes, for tests of a protocol. A test delivers, drops, repeats or reorders
-//! every packet, completes every write and moves every clock; nothing happens by itself. After every step all laws of
-//! the engine are checked, and the committed entries of all members are compared.
+//! [`Cluster`]: bare engines for scripted protocol tests. Nothing happens by itself: the test delivers, drops, duplicates or reorders every
+//! packet, completes every write, and advances every clock. After every step, all invariants of the engine are checked, and the committed
+//! entries of all members are compared.
 //!
-//! The [`workbench`](crate::workbench) is for thousands of choices; this is for a single incident: members have short
-//! numbers, and the test can access everything.
+//! Use this module to script a single scenario: members have plain numbers, and all state is accessible. Use the
+//! [`workbench`](crate::workbench) for thousands of generated choices.
 //!
-//! It panics if a law is broken or a test requests something impossible: it is part of a test.
+//! The methods panic if an invariant is violated, or if a test requests something impossible.
 
 mod disk;
 pub mod laws;
@@ -25,7 +25,7 @@ pub use crate::cluster::Image;
 pub use disk::EngineDisk;
 pub use links::{Links, one_timeout, two_timeouts};
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub struct Packet<M> {
     /// The sender.
@@ -34,7 +34,7 @@ pub struct Packet<M> {
     pub to: u64,
     /// The message.
     pub message: M,
-    /// What goes with it.
+    /// The entries that accompany the message.
     pub entries: Vec<Entry>,
 }
 
@@ -46,108 +46,108 @@ pub type Disk = EngineDisk;
 #[deprecated(note = "it is called `EngineMember`")]
 pub type Member<E> = EngineMember<E>;
 
-/// One member: its engine, its disk, and the engine's answers. Unlike the simulator's [`Member`](crate::simulator::Member) it has no
-/// replica and no state machine: the [`Cluster`] carries out the engine's effects itself.
+/// One member of a [`Cluster`]: its engine, its disk, and the engine's outputs. Unlike the simulator's [`Member`](crate::simulator::Member),
+/// it has no replica and no state machine. The cluster executes the engine's effects itself.
 #[derive(Clone, Debug)]
 pub struct EngineMember<E: Engine> {
-    /// `None` while it is down.
+    /// The engine, or `None` while the member is down.
     pub engine: Option<E>,
-    /// Its disk.
+    /// The member's disk.
     pub disk: EngineDisk,
-    /// Its clock.
+    /// The member's clock.
     pub now: Time,
-    /// When it last started, by its clock.
+    /// Time of the last start, on the member's clock.
     started: Time,
     effects: Effects<E::Message>,
-    /// Entries on their way to itself: they arrive once the step is over.
+    /// Packets with entries that the member sends to itself. They are delivered after the current step.
     own_packets: VecDeque<Packet<E::Message>>,
     is_stepping: bool,
     pub(crate) held: Vec<(WriteSeq, NodeId, E::Message)>,
-    /// Everything up to here is applied.
+    /// The applied index.
     pub applied: Index,
-    /// Its answers to proposals and other requests, in order.
+    /// The outcomes of proposals and admin requests, in the order reported.
     pub proposals: Vec<(ProposalId, Outcome)>,
-    /// Its answers to reads, in order.
+    /// The responses to reads, in the order reported.
     pub reads: Vec<(ReadId, Result<Index, Refusal>)>,
-    /// Generations whose missing entries it reported as aborted, and its commit index then.
+    /// Each generation below which the engine reported uncommitted entries as aborted, with its commit index at that time.
     pub settled: Vec<(Generation, Index)>,
-    /// The highest generation below which it reported outcomes as unknown.
+    /// The highest generation below which the engine reported outcomes as unknown.
     pub given_up: Generation,
-    /// Peers that need a snapshot from it.
+    /// The peers that need a snapshot from this member.
     pub snapshots_needed: Vec<u64>,
-    /// The last snapshot that it installed.
+    /// The last snapshot that the member installed.
     pub restored: Option<SnapshotMark>,
-    /// Peers for whom it waits to read entries.
+    /// The peers for which the member waits to read entries from its disk.
     pub loading: BTreeSet<u64>,
-    /// Why it cannot continue, if it reported that.
+    /// The fatal error that the engine reported, if any.
     pub fatal: Option<String>,
     incarnation: u64,
 }
 
-/// The part of an entry that is the same on all members, even under another generation.
+/// The kind, checksum and proposal id of an entry. They are equal on all members, even if the entry has another generation there.
 pub type Value = (EntryKind, u32, ProposalId);
 
-/// The part of this entry that is the same on all members.
+/// Returns the [`Value`] of an entry.
 pub fn value(entry: &Entry) -> Value {
     (entry.kind, entry.checksum, entry.proposal)
 }
 
-/// A cluster whose members are numbered from 1.
+/// A cluster of bare engines, whose members are numbered from 1.
 #[derive(Clone, Debug)]
 pub struct Cluster<E: Engine> {
-    /// All members.
+    /// All members, by number.
     pub members: BTreeMap<u64, EngineMember<E>>,
-    /// What is on its way, oldest first.
+    /// The packets in flight, oldest first.
     pub packets: Vec<Packet<E::Message>>,
     /// The initial members.
     pub founders: Membership,
-    /// Limits of all members, from their next start on.
+    /// The flow control limits of all members. A change takes effect at a member's next start.
     pub limits: FlowLimits,
-    /// Options of all members, from their next start on.
+    /// The engine options of all members. A change takes effect at a member's next start.
     pub options: E::Options,
-    /// Options of those members that have others.
+    /// Engine options of single members, which override `options`.
     pub options_of: BTreeMap<u64, E::Options>,
-    /// The source of the members' random numbers.
+    /// The seed of the members' randomness.
     pub seed: u64,
-    /// State machines keep up with what is committed.
+    /// Whether committed entries are applied automatically.
     pub applying: bool,
-    /// Members that read entries from disk before they send them.
+    /// The members that must read entries from disk before sending them. [`load`](Self::load) completes the read.
     pub slow_readers: BTreeSet<u64>,
-    /// Nodes that wait to be added.
+    /// The nodes that start without a membership, and wait to be added.
     pub joining: BTreeSet<u64>,
-    /// Members whose disk hangs.
+    /// The members whose disks complete no write.
     pub hung: BTreeSet<u64>,
     /// All entries that any member reported as committed.
     pub committed: BTreeMap<Index, Entry>,
-    /// What each generation proposed at each index.
+    /// The value that each generation proposed at each index.
     proposed: BTreeMap<(Index, Generation), Value>,
     sequence: u64,
-    /// How many invariants were evaluated.
+    /// Number of invariants evaluated.
     pub laws: u64,
 }
 
-/// The timing of all members: the default one.
+/// Returns the timing of all members, which is the default timing.
 pub fn timing() -> Timing {
     Timing::default()
 }
 
-/// A membership of only these voters.
+/// Returns a membership with these voters and no learners.
 pub fn voters(ids: impl IntoIterator<Item = u64>) -> Membership {
     Membership::of_voters(ids.into_iter().map(NodeId)).expect("a few members")
 }
 
 impl<E: Engine> Cluster<E> {
-    /// Voters 1 ..= `count`, with empty logs.
+    /// Creates a cluster of the voters `1..=count`, with empty logs.
     pub fn new(count: u64) -> Self {
         Self::founded(voters(1..=count), 1)
     }
 
-    /// These members, with empty logs.
+    /// Creates a cluster of these members, with empty logs and default options.
     pub fn founded(initial_members: Membership, seed: u64) -> Self {
         Self::with_options(initial_members, E::Options::default(), seed)
     }
 
-    /// The same with other options than the default.
+    /// Creates a cluster of these members, with empty logs and these engine options.
     pub fn with_options(initial_members: Membership, options: E::Options, seed: u64) -> Self {
         let mut cluster = Self {
             members: BTreeMap::new(),
@@ -170,7 +170,7 @@ impl<E: Engine> Cluster<E> {
         cluster
     }
 
-    /// Adds a member with this on its disk, or gives it another, and starts it.
+    /// Adds or replaces member `id`, with `image` on its disk, and starts it.
     pub fn add(&mut self, id: u64, image: Image) {
         for entry in image.entries().values() {
             self.proposed.insert((entry.index, entry.generation), value(entry));
@@ -205,7 +205,7 @@ impl<E: Engine> Cluster<E> {
         self.add(id, Image::default());
     }
 
-    /// A member stops, and loses what was not durable.
+    /// Crashes a member. It loses all writes that are not durable.
     pub fn crash(&mut self, id: u64) {
         let member = self.member_mut(id);
         member.engine = None;
@@ -216,7 +216,7 @@ impl<E: Engine> Cluster<E> {
         member.snapshots_needed.clear();
     }
 
-    /// A member crashes, and starts again from its disk.
+    /// Crashes a member, and restarts it from its disk.
     pub fn restart(&mut self, id: u64) {
         self.crash(id);
         self.member_mut(id).incarnation += 1;
@@ -231,7 +231,7 @@ impl<E: Engine> Cluster<E> {
         self.step(id, Event::Applied(applied));
     }
 
-    /// What a member is given when it starts.
+    /// Returns the setup that a member's engine gets at a start.
     pub fn setup(&self, id: u64) -> Setup<E::Options> {
         let EngineMember { now, incarnation, .. } = self.member(id);
         Setup {
@@ -245,10 +245,10 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// What a member would become if it started in this way, from its disk.
+    /// Returns the engine that a start with `setup` would recover from the member's disk. The cluster is not changed.
     ///
     /// # Errors
-    /// Those of the engine.
+    /// The error of [`Engine::recover`].
     pub fn recover(&self, setup: Setup<E::Options>) -> Result<E, StartError> {
         let disk = &self.member(setup.node.0).disk;
         E::recover(setup, disk.durable().outline())
@@ -258,27 +258,27 @@ impl<E: Engine> Cluster<E> {
         if self.joining.contains(&id) { Membership::default() } else { self.founders.clone() }
     }
 
-    /// A member.
+    /// Returns member `id`. Panics if there is no such member.
     pub fn member(&self, id: u64) -> &EngineMember<E> {
         &self.members[&id]
     }
 
-    /// A member.
+    /// Returns member `id` mutably. Panics if there is no such member.
     pub fn member_mut(&mut self, id: u64) -> &mut EngineMember<E> {
         self.members.get_mut(&id).expect("there is such a member")
     }
 
-    /// The engine of a member that is up.
+    /// Returns the engine of a member. Panics if the member is down.
     pub fn engine(&self, id: u64) -> &E {
         self.member(id).engine.as_ref().expect("it is up")
     }
 
-    /// Whether a member is up.
+    /// Returns whether a member is running.
     pub fn is_up(&self, id: u64) -> bool {
         self.member(id).engine.is_some()
     }
 
-    /// The numbers of all members.
+    /// Returns the numbers of all members.
     pub fn ids(&self) -> Vec<u64> {
         self.members.keys().copied().collect()
     }

@@ -1,4 +1,4 @@
-//! The network, whose every packet the test controls, and the clocks.
+//! The methods of [`Cluster`] that control packets and clocks.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use consensus_api::{Engine, Event, Message, NodeId, ProposalId, Role, Time};
 
 use super::{Cluster, Packet, timing};
 
-/// Time passes in steps of this length while there are no faults: short enough for heartbeats.
+/// The step in which [`Cluster::run`] advances time. It is shorter than the heartbeat interval.
 pub(super) const STEP: Duration = Duration::from_millis(20);
 
-/// A request that is not done after so many turns never will be.
+/// Number of message rounds after which a request counts as stuck.
 const TURNS_MAX: u32 = 200;
 
 impl<E: Engine> Cluster<E> {
-    /// Delivers a packet, which need not come out of the network.
+    /// Delivers a packet, which need not be in flight.
     pub fn deliver(&mut self, packet: &Packet<E::Message>) {
         // Encodes and decodes every message, which tests the encoding, too.
         let mut bytes = BytesMut::new();
@@ -27,38 +27,38 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Takes the packets of this kind out of the network.
+    /// Removes and returns the packets in flight for which `which` is true.
     pub fn take(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) -> Vec<Packet<E::Message>> {
         let (taken, left) = std::mem::take(&mut self.packets).into_iter().partition(which);
         self.packets = left;
         taken
     }
 
-    /// Loses all that is on its way.
+    /// Drops all packets in flight.
     pub fn drop_all(&mut self) {
         self.packets.clear();
     }
 
-    /// Delivers the packets of this kind that are on their way now, but not what follows from them.
+    /// Delivers and returns the packets in flight for which `which` is true. The packets that they cause stay in flight.
     pub fn deliver_only(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) -> Vec<Packet<E::Message>> {
         let taken = self.take(which);
         taken.iter().for_each(|packet| self.deliver(packet));
         taken
     }
 
-    /// Delivers what is on its way now, and completes every write. Returns what was delivered.
+    /// Runs one message round: delivers the packets in flight, and completes every write. Returns the delivered packets.
     pub fn turn(&mut self) -> Vec<Packet<E::Message>> {
         self.turn_where(|_| true)
     }
 
-    /// As [`turn`](Self::turn), for the packets of this kind.
+    /// Runs one message round like [`turn`](Self::turn), but delivers only the packets for which `which` is true.
     pub fn turn_where(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) -> Vec<Packet<E::Message>> {
         let delivered = self.deliver_only(which);
         self.complete_all_writes();
         delivered
     }
 
-    /// Turn by turn, and so much time before each, until a request to this member is done.
+    /// Runs message rounds, each after advancing the clocks by `time`, until member `id` has completed `request`.
     pub fn turn_until_completed(&mut self, id: u64, request: ProposalId, time: Duration) {
         for _ in 0..TURNS_MAX {
             if self.is_completed(id, request) {
@@ -70,17 +70,17 @@ impl<E: Engine> Cluster<E> {
         panic!("not done after {TURNS_MAX} turns: {request:?}, {:?}", self.outcomes(id, request));
     }
 
-    /// Delivers everything and completes every write until nothing is left to do.
+    /// Delivers packets and completes writes until none are left. Time does not advance.
     pub fn settle(&mut self) {
         self.settle_where(|_, _| true);
     }
 
-    /// As [`settle`](Self::settle), with everything from and to these members lost.
+    /// Works like [`settle`](Self::settle), but drops all packets from and to the members in `lost`.
     pub fn settle_without(&mut self, lost: &[u64]) {
         self.settle_where(|from, to| !lost.contains(&from) && !lost.contains(&to));
     }
 
-    /// As [`settle`](Self::settle), on the links that carry: from, to.
+    /// Works like [`settle`](Self::settle), but drops the packets for which `carries(from, to)` is false.
     pub fn settle_where(&mut self, carries: impl Fn(u64, u64) -> bool) {
         loop {
             let packets = std::mem::take(&mut self.packets);
@@ -95,8 +95,8 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// A member that has just started asks the others for votes before its election timeout ends. Its requests are lost, so it waits until
-    /// then.
+    /// Skips the early election of a member that has just started: fires its timer, and drops its vote requests. The member then waits for
+    /// its normal election timeout.
     pub(crate) fn pass_early_election(&mut self, id: u64) {
         let member = self.member(id);
         let Some(engine) = &member.engine else { return };
@@ -110,7 +110,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Moves one member's clock to its deadline.
+    /// Advances one member's clock to its deadline, and sends it a tick.
     pub fn fire(&mut self, id: u64) {
         self.pass_early_election(id);
         let deadline = self.engine(id).deadline();
@@ -120,7 +120,7 @@ impl<E: Engine> Cluster<E> {
         self.step(id, Event::Tick);
     }
 
-    /// Moves every clock, and sends a tick to members whose deadline has passed.
+    /// Advances every clock, and sends a tick to the members whose deadline has passed.
     pub fn pass(&mut self, time: Duration) {
         for id in self.ids() {
             let member = self.member_mut(id);
@@ -131,17 +131,17 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Lets this much time pass in which everything works.
+    /// Runs for `time` without faults.
     pub fn run(&mut self, time: Duration) {
         self.run_where(time, |_, _| true);
     }
 
-    /// As [`run`](Self::run), with all messages from and to these members lost.
+    /// Runs for `time`, and drops all packets from and to the members in `lost`.
     pub fn run_without(&mut self, time: Duration, lost: &[u64]) {
         self.run_where(time, |from, to| !lost.contains(&from) && !lost.contains(&to));
     }
 
-    /// As [`run`](Self::run), on the links that carry: from, to.
+    /// Runs for `time`, and drops the packets for which `carries(from, to)` is false.
     pub fn run_where(&mut self, time: Duration, carries: impl Fn(u64, u64) -> bool) {
         let mut passed = Duration::ZERO;
         while passed < time {
@@ -151,36 +151,36 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Moves one member's clock, and lets nothing follow from it yet.
+    /// Advances one member's clock, without a tick.
     pub fn advance(&mut self, id: u64, time: Duration) {
         let member = self.member_mut(id);
         member.now = member.now + time;
     }
 
-    /// No message has come for so long that every member agrees to an election.
+    /// Advances every clock by the shortest election timeout, without a tick, so that every member would grant a vote.
     pub fn wait_long(&mut self) {
         self.ids().into_iter().for_each(|id| self.advance(id, timing().election_timeout_min));
     }
 
-    /// No message has come for long, and `id` is the first to ask for votes.
+    /// Lets the election timeout pass on all members, and makes `id` the first member to request votes.
     pub fn campaign(&mut self, id: u64) {
         self.wait_long();
         self.fire(id);
     }
 
-    /// Voters 1 ..= `count`, led by the first.
+    /// Creates a cluster of the voters `1..=count`, with node 1 as the leader.
     pub fn led(count: u64) -> Self {
         let mut cluster = Self::new(count);
         cluster.elect(1);
         cluster
     }
 
-    /// Makes `id` the leader, with the votes of all members that answer.
+    /// Makes `id` the leader, with the votes of all members that respond.
     pub fn elect(&mut self, id: u64) {
         self.elect_without(id, &[]);
     }
 
-    /// As [`elect`](Self::elect), with everything from and to these members lost.
+    /// Makes `id` the leader, and drops all packets from and to the members in `lost`.
     pub fn elect_without(&mut self, id: u64, lost: &[u64]) {
         self.campaign(id);
         self.settle_without(lost);

@@ -1,10 +1,10 @@
-//! A step of a member, and what follows from it: writes, sends, and what is checked.
+//! Steps an engine, executes its effects, and checks the invariants.
 
 use consensus_api::{After, Batch, Engine, Entry, Event, Generation, Index, NodeId, Op, Outgoing, Sent};
 
 use super::{Cluster, Packet, value};
 
-/// The report to the engine that these entries were sent.
+/// Returns the report to the engine that the entries of `packet` were sent.
 fn sent<M>(packet: &Packet<M>) -> Sent {
     let entries = &packet.entries;
     let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
@@ -12,7 +12,7 @@ fn sent<M>(packet: &Packet<M>) -> Sent {
 }
 
 impl<E: Engine> Cluster<E> {
-    /// Hands an event to a member, carries out what follows, and checks every law.
+    /// Passes an event to a member, executes the effects, and checks all invariants.
     pub fn step(&mut self, id: u64, event: Event<'_, E::Message>) {
         let is_outermost = !std::mem::replace(&mut self.member_mut(id).is_stepping, true);
         self.step_once(id, event);
@@ -36,7 +36,7 @@ impl<E: Engine> Cluster<E> {
         laws += E::check_cluster(&up);
         self.laws += laws;
         self.carry_out(id, before.standing().commit);
-        // There are no clients here whose next proposals the news could wait for.
+        // No client will propose an entry that could carry the unsent commit index, so flush it now.
         if self.member(id).engine.as_ref().is_some_and(E::has_news) {
             self.step(id, Event::Lull);
             assert!(!self.engine(id).has_news(), "after a lull the engine has no news");
@@ -128,7 +128,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Sends messages that waited for a write that is durable now, if they are still true.
+    /// Sends the messages that waited for a write that is now durable, if they are still true.
     fn release(&mut self, id: u64) {
         let member = self.members.get_mut(&id).expect("there is such a member");
         let (durable, engine) = (member.disk.durable_seq, member.engine.as_ref());
@@ -141,7 +141,7 @@ impl<E: Engine> Cluster<E> {
         });
     }
 
-    /// What one member reports as committed is the same on every other: the same value and, if logs have no holes, the same entry.
+    /// Checks that newly committed entries agree with those of all other members: in value and, for logs without holes, in generation.
     fn note_committed(&mut self, id: u64, before: Index, commit: Index) {
         let entries = self.members[&id].disk.view().entries();
         for (index, entry) in entries.range(before.next()..).take_while(|(index, _)| **index <= commit) {
@@ -151,7 +151,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Applies what is committed and durable.
+    /// Applies the entries that are committed and durable on member `id`.
     pub fn apply(&mut self, id: u64) {
         let member = self.member(id);
         let Some(engine) = member.engine.as_ref().filter(|_| self.applying) else { return };
@@ -163,7 +163,7 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    /// Makes a member's oldest write durable. Whether there was one.
+    /// Makes a member's oldest pending write durable. Returns whether there was such a write.
     pub fn complete_write(&mut self, id: u64) -> bool {
         if self.hung.contains(&id) || !self.is_up(id) {
             return false;
@@ -175,7 +175,7 @@ impl<E: Engine> Cluster<E> {
         true
     }
 
-    /// Makes all of a member's writes durable. Whether there were any.
+    /// Makes all pending writes of a member durable. Returns whether there were any.
     pub fn complete_writes(&mut self, id: u64) -> bool {
         let mut any = false;
         while self.complete_write(id) {
@@ -184,12 +184,12 @@ impl<E: Engine> Cluster<E> {
         any
     }
 
-    /// Makes all writes of all members durable. Whether there were any.
+    /// Makes all pending writes of all members durable. Returns whether there were any.
     pub fn complete_all_writes(&mut self) -> bool {
         self.ids().into_iter().fold(false, |any, id| self.complete_writes(id) | any)
     }
 
-    /// Lets a member that reads from disk get what it waits for.
+    /// Completes the disk reads that a member in [`slow_readers`](Self::slow_readers) is waiting for.
     pub fn load(&mut self, id: u64) {
         let was_slow = self.slow_readers.remove(&id);
         for to in std::mem::take(&mut self.member_mut(id).loading) {

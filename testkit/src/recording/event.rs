@@ -1,35 +1,35 @@
-//! [`Event`]: one thing that happened to one node, between two, or to the network.
+//! [`Event`]: one event of a node, of a link between 2 nodes, or of the network.
 
 use consensus_api::{EngineStatus, NodeId, Time};
 use serde::Serialize;
 
-/// One thing that happened.
+/// One event in a recording.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Event {
-    /// When, in microseconds since the recording began.
+    /// Time since the start of the recording, in microseconds.
     pub at: u64,
-    /// What.
+    /// The kind of event.
     pub kind: Kind,
-    /// The node that it happened to; none if it concerns all.
+    /// The node on which the event occurred, or `None` if it concerns all nodes.
     pub node: Option<u64>,
-    /// The other node.
+    /// The other end of a message or a connection.
     pub peer: Option<u64>,
-    /// The number of the message, the write or the request: what belongs together has the same.
+    /// The number of the message, the write or the request. Related events have the same number.
     pub id: Option<u64>,
-    /// The node's role from here on.
+    /// The node's role after the event.
     pub role: Option<&'static str>,
     /// The term (with Paxos the ballot) of the node or of the entries, as `round.node`.
     pub term: Option<String>,
-    /// The first entry concerned, if several are.
+    /// The first index of a range of entries.
     pub first: Option<u64>,
-    /// The entry concerned, or the last one.
+    /// The index of a single entry, or the last index of a range.
     pub last: Option<u64>,
-    /// As readable text.
+    /// A description for the reader.
     pub text: String,
 }
 
-/// What happened.
+/// The kind of an [`Event`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Kind {
@@ -37,46 +37,46 @@ pub enum Kind {
     Role,
     /// A node sent a message.
     Send,
-    /// The message with that number arrived.
+    /// The message with this `id` arrived.
     Receive,
-    /// The message with that number is lost.
+    /// The message with this `id` was lost.
     Drop,
     /// A node started.
     Start,
     /// A node crashed or stopped.
     Stop,
-    /// A node is frozen.
+    /// A node was paused.
     Pause,
-    /// From here on some nodes cannot reach some others.
+    /// A network partition began.
     Partition,
-    /// The partition is over.
+    /// The partition ended.
     Heal,
     /// A connection was made or lost.
     Link,
-    /// Something happened to a disk or a clock.
+    /// A fault of a disk or a clock occurred.
     Fault,
     /// A node began to write to its log.
     Write,
-    /// The write with that number is durable.
+    /// The write with this `id` became durable.
     Durable,
-    /// A node knows that entries are committed.
+    /// A node's commit index advanced.
     Commit,
     /// A node applied an entry.
     Apply,
     /// A snapshot was taken, received or restored.
     Snapshot,
-    /// A client or an operator asked a node for something.
+    /// A client or an operator sent a request to a node.
     Request,
-    /// The request with that number ended.
+    /// The request with this `id` got its response.
     Answer,
-    /// A rule was broken.
+    /// A property was violated.
     Violation,
-    /// Anything else that is worth a line.
+    /// Any other log line.
     Note,
 }
 
 impl Kind {
-    /// The kind as a lower-case word.
+    /// Returns the name of the kind in the JSON format.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Role => "role",
@@ -135,7 +135,7 @@ impl<'a> From<&'a Event> for EventLine<'a> {
 }
 
 impl Event {
-    /// An event at this many microseconds.
+    /// Creates an event at `at` microseconds, with no details.
     pub const fn new(at: u64, kind: Kind) -> Self {
         Self {
             at,
@@ -159,42 +159,42 @@ impl Event {
         Self { node: node.map(|node| node.0), ..self }
     }
 
-    /// On this node.
+    /// Sets [`node`](Self::node).
     #[must_use]
     pub const fn on(mut self, node: NodeId) -> Self {
         self.node = Some(node.0);
         self
     }
 
-    /// With that other node.
+    /// Sets [`peer`](Self::peer).
     #[must_use]
     pub const fn with(mut self, peer: NodeId) -> Self {
         self.peer = Some(peer.0);
         self
     }
 
-    /// With this number.
+    /// Sets [`id`](Self::id).
     #[must_use]
     pub const fn numbered(mut self, id: u64) -> Self {
         self.id = Some(id);
         self
     }
 
-    /// About these entries.
+    /// Sets the inclusive range of entries that the event concerns.
     #[must_use]
     pub const fn about(mut self, first: u64, last: u64) -> Self {
         (self.first, self.last) = (if first < last { Some(first) } else { None }, Some(last));
         self
     }
 
-    /// In these words.
+    /// Sets [`text`](Self::text).
     #[must_use]
     pub fn saying(mut self, text: impl Into<String>) -> Self {
         self.text = text.into();
         self
     }
 
-    /// With its node's standing from here on.
+    /// Sets [`role`](Self::role) and [`term`](Self::term) from an engine status.
     #[must_use]
     pub fn standing(mut self, standing: EngineStatus) -> Self {
         self.role = Some(standing.role.as_str());

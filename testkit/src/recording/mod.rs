@@ -1,11 +1,12 @@
-//! [`Recording`]: what happened among several nodes, event by event, and the page that draws it.
+//! [`Recording`]: the events of several nodes, and an HTML viewer for them.
 //!
-//! A [simulation](crate::simulator::Run::recording) records one, and the example `incident` makes one of the log lines of real
-//! nodes. [`page`](Recording::page) is a single HTML file, for any browser, without a network.
+//! The [simulator of one cluster](crate::simulator::Run::recording) and the [simulator of many groups](crate::groups::run_recorded) produce
+//! recordings. The example `incident` builds a recording from the log lines of real nodes. [`page`](Recording::page) returns a
+//! self-contained HTML file that needs no network.
 //!
 //! # The format
 //!
-//! Lines of JSON. The first says what was recorded; each further one is an [`Event`], in order of time:
+//! JSON Lines. The first line is a header. Each further line is an [`Event`], in order of time:
 //!
 //! ```json
 //! {"format":1,"title":"raft, seed 834","nodes":[1,2,3],"left_out":0,"from":0}
@@ -14,7 +15,7 @@
 //! {"at":3904310,"kind":"receive","node":3,"peer":2,"id":412}
 //! ```
 //!
-//! Fields that say nothing are absent. Readers ignore fields and kinds that they do not know.
+//! Empty fields are omitted. Readers ignore unknown fields and kinds.
 
 mod event;
 mod page;
@@ -27,24 +28,24 @@ use event::EventLine;
 
 pub use event::{Event, Kind};
 
-/// So many events are kept unless said otherwise: a browser draws them without delay.
+/// Default number of events that a recording keeps. A browser draws that many without delay.
 pub const EVENTS_MAX: usize = 100_000;
 
 /// The version of the format.
 const FORMAT: u64 = 1;
 
-/// What happened among several nodes. Keeps the newest events.
+/// A bounded sequence of the events of several nodes. When it is full, the oldest events are dropped.
 #[derive(Clone, Debug)]
 pub struct Recording {
     title: String,
     command: String,
-    /// The time of `at: 0`, in microseconds since 1970, unless time was simulated.
+    /// The time of `at: 0`, in microseconds since 1970. `None` for simulated time.
     began: Option<u64>,
     left_out: u64,
     nodes: BTreeSet<u64>,
     events: VecDeque<Event>,
     events_max: usize,
-    /// Of the events left out the last that has a node's standing, by node.
+    /// For each node, the last dropped event that changed its role, started it or stopped it.
     standings: BTreeMap<u64, Event>,
 }
 
@@ -55,7 +56,7 @@ impl Default for Recording {
 }
 
 impl Recording {
-    /// An empty one, which will keep the last `events_max` events.
+    /// Creates an empty recording that keeps the last `events_max` events.
     pub fn keeping(events_max: usize) -> Self {
         Self {
             title: String::new(),
@@ -69,17 +70,17 @@ impl Recording {
         }
     }
 
-    /// Says what was recorded, and the command that does so again (may be empty).
+    /// Sets the title, and the shell command that reproduces the run. `command` may be empty.
     pub fn entitle(&mut self, title: impl Into<String>, command: impl Into<String>) {
         (self.title, self.command) = (title.into(), command.into());
     }
 
-    /// Says when it began, in microseconds since 1970: times are shown as the time of day, in UTC.
+    /// Sets the start time, in microseconds since 1970. The viewer then shows times of day, in UTC.
     pub const fn set_beginning(&mut self, micros: u64) {
         self.began = Some(micros);
     }
 
-    /// Appends an event, which is no earlier than those before it.
+    /// Appends an event, which must not be earlier than the last event.
     pub fn push(&mut self, event: Event) {
         self.nodes.extend(event.node.into_iter().chain(event.peer));
         if self.events.len() == self.events_max
@@ -93,22 +94,22 @@ impl Recording {
         self.events.push_back(event);
     }
 
-    /// The events, in order of time.
+    /// Returns the events in order of time.
     pub fn events(&self) -> impl ExactSizeIterator<Item = &Event> {
         self.events.iter()
     }
 
-    /// The numbers of the nodes that occur.
+    /// Returns the ids of all nodes that occur in an event.
     pub const fn nodes(&self) -> &BTreeSet<u64> {
         &self.nodes
     }
 
-    /// So many earlier events were left out.
+    /// Returns the number of old events that were dropped.
     pub const fn left_out(&self) -> u64 {
         self.left_out
     }
 
-    /// The recording in its [format](self).
+    /// Serializes the recording in its [format](self).
     pub fn lines(&self) -> String {
         let mut lines = json_line(&Header {
             format: FORMAT,
@@ -128,7 +129,7 @@ impl Recording {
         lines
     }
 
-    /// A page that draws the recording: one HTML file, with all that it needs.
+    /// Returns a self-contained HTML page that shows the recording.
     pub fn page(&self) -> String {
         page::of(&self.lines())
     }

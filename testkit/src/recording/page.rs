@@ -1,8 +1,8 @@
-//! The page that draws a recording.
+//! Assembles the HTML viewer of a recording.
 
 const HTML: &str = include_str!("page/page.html");
 const CSS: &str = include_str!("page/page.css");
-/// In this order, in one scope.
+/// The scripts are concatenated in this order, and share one scope.
 const SCRIPTS: [&str; 4] = [
     include_str!("page/recording.js"),
     include_str!("page/timeline.js"),
@@ -10,7 +10,7 @@ const SCRIPTS: [&str; 4] = [
     include_str!("page/controls.js"),
 ];
 
-/// The page with these lines in it, in which `<` is escaped.
+/// Returns the viewer with `lines` embedded. `<` must be escaped in `lines`.
 pub(super) fn of(lines: &str) -> String {
     let (head, rest) = split(HTML, "/* style */");
     let (body, rest) = split(rest, "{ recording }");

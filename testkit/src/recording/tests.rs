@@ -1,4 +1,4 @@
-//! Recordings: what is kept, and in which form.
+//! Tests of the retention and the JSON format of recordings.
 
 use consensus_api::NodeId;
 use serde_json::{Value, json};

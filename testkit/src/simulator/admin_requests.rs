@@ -1,4 +1,4 @@
-//! Operators: they add, promote and remove members, and transfer leadership, while faults happen.
+//! Simulated operators. They add, promote and remove members, and transfer leadership, while faults are injected.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
 impl<E: Engine> Simulation<E> {
-    /// Queues what operators will ask for.
+    /// Schedules the first membership change and the first leadership transfer.
     pub(super) fn plan_admin_requests(&mut self) {
         self.plan_admin_request(false);
         self.plan_admin_request(true);
@@ -28,7 +28,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// An operator sends a random request to a random node.
+    /// Sends a random admin request to a random node, and schedules the next request.
     pub(super) fn administer(&mut self, transfer: bool) -> Checked {
         if self.is_calm() {
             return Ok(());
@@ -44,7 +44,7 @@ impl<E: Engine> Simulation<E> {
         self.ask_admin_request(at, admin_request)
     }
 
-    /// Sends a request to a node, if it runs.
+    /// Sends an admin request to a node, unless the node is down or paused.
     pub(super) fn ask_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
         let now = self.queue.now();
         let of_leader = matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
@@ -64,7 +64,7 @@ impl<E: Engine> Simulation<E> {
         self.settle(at)
     }
 
-    /// A random request of an operator who knows these members. Some of them are invalid, and refused.
+    /// Draws a membership change for `members`. Some of the changes are invalid, and must be rejected.
     fn wish(&mut self, members: &Membership) -> AdminRequest {
         let all: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
         let outside: Vec<NodeId> = all.iter().copied().filter(|node| !members.contains(*node)).collect();
@@ -93,7 +93,7 @@ impl<E: Engine> Simulation<E> {
         engine.is_some_and(|engine| engine.standing().role == Role::Leader)
     }
 
-    /// An admin request has its outcome.
+    /// Records the outcome of an admin request.
     pub(super) fn administered(&mut self, ticket: u64, result: Result<(), Error>) -> Checked {
         let now = self.queue.now();
         let Some(asked) = self.admin_requests.asked.get_mut(&ticket) else { return Ok(()) };
@@ -122,7 +122,7 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// The members that this admin request removes.
+/// Returns the members that `admin_request` removes.
 fn leaving(members: &Membership, admin_request: &AdminRequest) -> Vec<NodeId> {
     let leaves = |node: &NodeId| match admin_request {
         AdminRequest::Remove { node: removed } => removed == node,
@@ -132,7 +132,7 @@ fn leaving(members: &Membership, admin_request: &AdminRequest) -> Vec<NodeId> {
     members.members().filter(leaves).collect()
 }
 
-/// How many nodes wait to be added, where members change.
+/// Number of spare nodes in runs with membership changes.
 pub(super) const SPARES: u64 = 2;
-/// How long an operator waits for the end of a change.
+/// Timeout of a membership change.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);

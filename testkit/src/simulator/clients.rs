@@ -1,5 +1,5 @@
-//! Clients: single requests and pipelines, to any node; some are retried when they fail, some are abandoned.
-//! A new operation is added here and to `History`; clients with sessions are in `sessions`.
+//! Simulated clients. They send single or pipelined requests to random nodes, retry some failed requests, and abandon some requests.
+//! A new kind of operation is added here and to `History`. Clients with sessions are in `sessions`.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::Random;
 use crate::cluster::{History, OpId, OperationKind as Operation, OperationResult as Outcome};
 use crate::recording::{Event, Kind};
 
-/// How many requests a pipeline hands over at once.
+/// Number of requests in a pipeline.
 const PIPELINE: u64 = 6;
 
 impl<E: Engine> Simulation<E> {
-    /// A client sends a request to a node, and will send another later.
+    /// Sends a client's next request or pipeline, and schedules the request after it.
     pub(super) fn ask(&mut self, client: u64) -> Checked {
         if self.is_calm() && self.history.open() > 0 {
             let soon = self.queue.now() + Duration::from_millis(50);
@@ -31,7 +31,7 @@ impl<E: Engine> Simulation<E> {
         self.request(write, count)
     }
 
-    /// Hands some requests to some node.
+    /// Sends `count` reads or writes to a random node.
     pub(super) fn request(&mut self, write: bool, count: u64) -> Checked {
         let now = self.queue.now();
         let at = self.chances.client.below(self.members.len() as u64) as usize;
@@ -70,7 +70,7 @@ impl<E: Engine> Simulation<E> {
         self.settle(at)
     }
 
-    /// A client does not wait any longer.
+    /// Abandons an open request. Its outcome is unknown.
     pub(super) fn give_up(&mut self, op: OpId) {
         if self.history.is_open(op) {
             self.history.end(op, self.queue.now(), Outcome::Unknown);
@@ -78,7 +78,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// A request ended without its answer.
+    /// Records that a request ended with an error, and sometimes schedules a retry.
     pub(super) fn failed(&mut self, op: OpId, error: &Error, write: bool) {
         self.history.fail(op, self.queue.now(), error);
         self.count(if error.may_have_happened() { "outcomes unknown" } else { "requests refused" });
@@ -95,7 +95,7 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// A request of a client, for the journal.
+/// Describes a request for the recording.
 fn words(op: OpId, kind: Operation) -> String {
     let key = op % KEYS;
     match kind {
@@ -104,7 +104,7 @@ fn words(op: OpId, kind: Operation) -> String {
     }
 }
 
-/// The read level of a client: usually linearizable.
+/// Draws the level of a read. 1 in `one_in` reads is not at level `Linearizable`.
 fn draw_level(chance: &mut Random, one_in: u64, history: &History) -> Operation {
     if !chance.one_in(one_in) {
         return Operation::READ;

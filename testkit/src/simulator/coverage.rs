@@ -1,4 +1,4 @@
-//! What a campaign must have seen: a kind of event that never happened was not tested.
+//! The coverage marks that a campaign must hit. A kind of event that never occurred was not tested.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use consensus_api::Capabilities;
 
 use crate::kernel::coverage::missing;
 
-/// Happens on every engine and every disk.
+/// Marks that occur on every engine and every disk.
 const ALWAYS: [&str; 35] = [
     "writes answered",
     "reads answered",
@@ -45,7 +45,7 @@ const ALWAYS: [&str; 35] = [
     "wiped disks refused",
 ];
 
-/// Happens where one leads.
+/// Marks that need an engine with a leader.
 const WITH_LEADERS: [&str; 5] = [
     "elections",
     "leaders deposed",
@@ -54,7 +54,7 @@ const WITH_LEADERS: [&str; 5] = [
     "news put off",
 ];
 
-/// Happens where members change.
+/// Marks that need membership changes.
 const WITH_CHANGES: [&str; 11] = [
     "learners added",
     "voters promoted",
@@ -69,10 +69,10 @@ const WITH_CHANGES: [&str; 11] = [
     "removed members switched off",
 ];
 
-/// Happens where leadership can be handed over.
+/// Marks that need leadership transfer.
 const WITH_TRANSFERS: [&str; 1] = ["leadership handed over"];
 
-/// Happens where disks are more than a model.
+/// Marks that need a [`Medium`](super::Medium).
 const ON_MEDIA: [&str; 9] = [
     "disk errors",
     "full disks",
@@ -85,7 +85,8 @@ const ON_MEDIA: [&str; 9] = [
     "rolled back disks refused",
 ];
 
-/// The kinds of event that these counts lack, of those that a campaign of some hundred seeds must have.
+/// Returns the coverage marks that a campaign of several hundred seeds must hit and that `counts` lacks.
+/// `on_media` says whether the campaign ran on a [`Medium`](super::Medium).
 pub fn absent(
     counts: &BTreeMap<&'static str, u64>,
     engine: Capabilities,

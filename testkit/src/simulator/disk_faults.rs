@@ -1,5 +1,5 @@
-//! Faults of disks: they fail, are full or damaged, or are replaced by an older copy or an empty one. At most a
-//! minority of them is lost in a run: beyond that nothing is promised.
+//! Disk faults: I/O errors, full disks, corruption, rollback to an older copy, and replacement by an empty disk. A run loses at most a
+//! minority of the disks, because nothing is guaranteed beyond that.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use crate::Random;
 use crate::cluster::DiskFault;
 
 impl<E: Engine> Simulation<E> {
-    /// Whether every initial member has recorded the disks of all others, except those that lost theirs. All initial
-    /// members are needed to bootstrap a cluster, so none may be lost before.
+    /// Returns whether every initial member with an intact disk has recorded the disks of all other initial members. The bootstrap needs all
+    /// initial members, so no disk may be lost earlier.
     pub(super) fn is_bootstrapped(&self) -> bool {
         let knows_all =
             |member: &super::Member<E>| is_hit(member) || member.disk.outline().snapshot.is_some();
         self.members.iter().filter(|member| member.is_initial()).all(knows_all)
     }
 
-    /// Whether this node may lose its disk.
+    /// Returns whether the member may lose its disk without the cluster losing its majority of intact disks.
     fn may_lose(&self, at: usize) -> bool {
         let hit = self.members.iter().filter(|member| is_hit(member)).count();
         let member = &self.members[at];
@@ -30,7 +30,7 @@ impl<E: Engine> Simulation<E> {
             && self.is_bootstrapped()
     }
 
-    /// One of the next operations of a disk will fail, or find no room.
+    /// Makes one of the next operations of a disk fail.
     pub(super) fn disk_error(&mut self, at: usize, chance: &mut Random) {
         let usual = if chance.one_in(2) { DiskFault::Error } else { DiskFault::Full };
         let rare = [DiskFault::FailedRead, DiskFault::ShortWrite, DiskFault::StaysFull];
@@ -41,7 +41,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// A node ends in order, and what it holds is damaged before it starts again.
+    /// Shuts a node down cleanly, and corrupts its disk before the restart.
     pub(super) fn damage(&mut self, at: usize, chance: &mut Random) {
         if !self.may_lose(at) {
             return;
@@ -49,7 +49,7 @@ impl<E: Engine> Simulation<E> {
         let fault =
             [DiskFault::FlippedBit, DiskFault::ZeroedSector, DiskFault::RolledBack, DiskFault::RolledBack]
                 [chance.below(4) as usize];
-        // A close that fails leaves no mark behind the last batch, and without one damage to it looks like a tear.
+        // A failed close leaves no end marker after the last batch. Without the marker, corruption of that batch looks like a torn write.
         self.members[at].disk.calm();
         self.members[at].end();
         if self.members[at].disk.strike(fault, chance) {
@@ -60,9 +60,8 @@ impl<E: Engine> Simulation<E> {
         self.fell(at, "orderly ends", &how, Duration::from_millis(200));
     }
 
-    /// A node crashes, and its disk is replaced by an empty one. Its messages are refused, and it starts no election,
-    /// until the node was removed and added again. If the engine can change members, an operator does that, or the node
-    /// asks for it itself.
+    /// Crashes a node, and replaces its disk by an empty disk. Peers reject the node's messages, and the node starts no election, until it is
+    /// removed and added again. If the engine supports membership changes, either an operator or the node itself requests that.
     pub(super) fn wipe(&mut self, at: usize, chance: &mut Random) {
         if !self.may_lose(at) {
             return;
@@ -83,7 +82,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// An operator checks, on a random member, the state of a node that lost its disk, and requests the next step.
+    /// Acts as the operator who adds a wiped node again: reads the membership on a random member, and requests the next step.
     pub(super) fn readmit(&mut self, node: NodeId) -> Checked {
         if self.is_calm() {
             return Ok(());
@@ -109,14 +108,14 @@ fn is_hit<E: Engine>(member: &super::Member<E>) -> bool {
     member.lost || member.disk.damaged.is_some() || member.wiped
 }
 
-/// What is to be done for a node that has lost its disk.
+/// The operator's next step for a node that has lost its disk.
 enum Next {
     Ask(AdminRequest),
     Wait,
     Nothing,
 }
 
-/// The next step for a node that has this disk now, according to this membership.
+/// Returns the next step for `node`, whose disk now has the id `own`.
 fn next_step(members: &Membership, node: NodeId, own: StoreId) -> Next {
     match members.store(node) {
         Some(known) if known != own => Next::Ask(AdminRequest::Remove { node }),
@@ -127,7 +126,7 @@ fn next_step(members: &Membership, node: NodeId, own: StoreId) -> Next {
     }
 }
 
-/// What is counted when a storage refuses what this has left.
+/// Returns the coverage mark for a storage that refuses to open after `fault`.
 pub(super) const fn refused(fault: DiskFault) -> &'static str {
     match fault {
         DiskFault::RolledBack => "rolled back disks refused",

@@ -1,4 +1,4 @@
-//! [`Faults`]: the faults of one run, drawn from its seed, so that some runs have few and others many.
+//! [`Faults`]: the fault rates of one run. They are drawn from the seed, so some runs have few faults and others have many.
 
 use std::time::Duration;
 
@@ -9,101 +9,100 @@ use crate::kernel::delay::Resolution;
 use crate::kernel::disk::DiskLatency;
 use crate::kernel::network::{FrameOrder, LinkModel};
 
-/// What may go wrong. Odds are "one in so many", times between events are means; 0 means never.
+/// The fault rates of a run. A field `*_one_in` is a probability of 1/n. A field `*_every_ms` is a mean interval. In both, 0 means never.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Faults {
-    /// The network.
+    /// The faults of the network.
     pub network: NetworkFaults,
-    /// A write takes at least so long, in microseconds.
+    /// Minimum latency of a write, in microseconds.
     pub write_min_us: u64,
-    /// A write takes at most so long.
+    /// Maximum latency of a write that does not stall, in microseconds.
     pub write_max_us: u64,
-    /// One in so many writes stalls.
+    /// Rate of writes that stall.
     pub stall_one_in: u64,
-    /// A stalled write takes at most so long, in microseconds.
+    /// Maximum extra latency of a stalled write, in microseconds.
     pub stall_max_us: u64,
-    /// The time between crashes of some node, in milliseconds.
+    /// Mean interval between crashes of a random node, in milliseconds.
     pub crash_every_ms: u64,
-    /// A crash of all nodes at once, one in so many crashes.
+    /// Rate of crashes that hit all nodes at once.
     pub blackout_one_in: u64,
-    /// A crashed node stays down at most so long, in milliseconds.
+    /// Maximum downtime of a crashed node, in milliseconds.
     pub down_max_ms: u64,
-    /// One in so many steps of a node ends in its crash, with some of what it was about to do done.
+    /// Rate of replica steps that end in a crash after only part of their outputs was executed.
     pub crash_in_step_one_in: u64,
-    /// One in so many restarts is with other timing: an operator has changed the configuration.
+    /// Rate of restarts with another heartbeat interval and other election timeouts, as after a change of configuration.
     pub retime_one_in: u64,
-    /// The time between partitions, in milliseconds.
+    /// Mean interval between network partitions, in milliseconds.
     pub partition_every_ms: u64,
-    /// A partition lasts at most so long, in milliseconds.
+    /// Maximum duration of a partition, in milliseconds.
     pub partition_max_ms: u64,
-    /// The time between pauses of a process, in milliseconds.
+    /// Mean interval between pauses of a random process, in milliseconds.
     pub pause_every_ms: u64,
-    /// A pause lasts at most so long, in milliseconds.
+    /// Maximum duration of a pause, in milliseconds.
     pub pause_max_ms: u64,
-    /// The largest difference between wall clocks, in milliseconds.
+    /// Maximum initial skew between wall clocks, in milliseconds.
     pub wall_skew_max_ms: u64,
-    /// The time between jumps of some wall clock, forwards or back, in milliseconds.
+    /// Mean interval between forward or backward jumps of a wall clock, in milliseconds.
     pub wall_jump_every_ms: u64,
-    /// A jump goes at most so far, in milliseconds; most go less far.
+    /// Maximum size of a wall clock jump, in milliseconds. Most jumps are much smaller.
     pub wall_jump_max_ms: u64,
-    /// How much faster or slower monotonic clocks run at most, in parts per thousand.
+    /// Maximum drift of a monotonic clock, in parts per thousand.
     pub drift_max_permille: u64,
-    /// The time between errors of some disk, in milliseconds. Needs disks that can fail.
+    /// Mean interval between I/O errors of a random disk, in milliseconds. Needs a [`Medium`](super::Medium).
     pub disk_error_every_ms: u64,
-    /// One in so many of these errors is of a rarer kind: a read fails, a write is cut short, or the disk stays full.
+    /// Rate of disk errors that are of a rarer kind: a failed read, a short write, or a disk that stays full.
     pub rare_disk_error_one_in: u64,
-    /// The time between damages to what some disk holds, or returns of older copies of it, in milliseconds: a minority of
-    /// disks at most. Needs such disks.
+    /// Mean interval between corruptions of a disk, or rollbacks to an older copy, in milliseconds. At most a minority of the disks is affected.
+    /// Needs a [`Medium`](super::Medium).
     pub disk_damage_every_ms: u64,
-    /// The time between losses of some whole disk, in milliseconds: an empty one is put in its place, of a minority of
-    /// members at most. Where members can be changed, operators take the member out and add it again.
+    /// Mean interval between replacements of a disk by an empty disk, in milliseconds. At most a minority of the members is affected. If the
+    /// engine supports membership changes, the member is removed and added again.
     pub disk_wipe_every_ms: u64,
-    /// Snapshots are taken every so many entries; 0 for never.
+    /// Number of entries between snapshots. 0 disables snapshots.
     pub snapshot_every_entries: u64,
-    /// So many clients number their commands in sessions, and retry each several times.
+    /// Number of clients that use sessions and retry each command several times.
     pub session_clients: u64,
-    /// One in so many reads has another level than the strictest.
+    /// Rate of reads that use a read level other than linearizable.
     pub read_level_one_in: u64,
-    /// The time between changes of membership that operators ask for, in milliseconds. Needs an engine that can do them;
-    /// then no disk is damaged or wiped, lest the members that are left have too few good ones.
+    /// Mean interval between requests for a membership change, in milliseconds. Needs an engine that supports them. With membership changes,
+    /// no disk is corrupted or wiped, because the remaining members might have too few intact disks.
     pub change_every_ms: u64,
-    /// The time between transfers of leadership that operators ask for, in milliseconds. Needs an engine that can do them.
+    /// Mean interval between requests for a leadership transfer, in milliseconds. Needs an engine that supports them.
     pub transfer_every_ms: u64,
-    /// One in so many nodes, while it leads, has followers send snapshots on its behalf. Not a fault, but another code path.
+    /// Rate of nodes that, as leaders, let followers send snapshots. This is not a fault, but it covers another code path.
     pub relay_one_in: u64,
-    /// One in so many removed members is shut down for good, and loses its disk, once the removal is answered as done. Needs changes of
-    /// membership.
+    /// Rate of removed members that are shut down permanently and lose their disk once the removal is acknowledged. Needs membership changes.
     pub retire_one_in: u64,
-    /// So many bytes of log are kept for members that are behind. Not a fault either.
+    /// Maximum bytes of log that are kept for lagging members. This is not a fault.
     pub keep_bytes_max: u64,
-    /// Fault events that do not happen, by their number, as bits: by this a failing run is made simpler.
+    /// Bit mask of the faults to skip, by their number in the run. [`shrink`](super::shrink) uses it to simplify a failing run.
     pub skip: u64,
 }
 
-/// What may go wrong with frames.
+/// The latency and the fault rates of the network. The conventions of [`Faults`] apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NetworkFaults {
-    /// The shortest way, in microseconds.
+    /// Minimum delay of a frame, in microseconds.
     pub delay_min_us: u64,
-    /// The longest ordinary way, in microseconds.
+    /// Maximum delay of a frame without a latency spike, in microseconds.
     pub delay_max_us: u64,
-    /// One in so many frames takes much longer, and is overtaken.
+    /// Rate of frames with a latency spike. Later frames overtake them.
     pub spike_one_in: u64,
-    /// At most so much longer, in microseconds.
+    /// Maximum extra delay of a latency spike, in microseconds.
     pub spike_max_us: u64,
-    /// One in so many frames is lost.
+    /// Rate of frames that are lost.
     pub loss_one_in: u64,
-    /// One in so many frames arrives twice.
+    /// Rate of frames that are duplicated.
     pub duplicate_one_in: u64,
-    /// One in so many links is slow: everything on it takes fifty times as long.
+    /// Rate of links that are slow. A slow link multiplies the delay by 50, up to 100 ms.
     pub slow_one_in: u64,
-    /// So many frames at most are on their way between two nodes; what comes on top is dropped. 0 for any number.
+    /// Maximum number of frames in flight from one node to another; further frames are dropped. 0 means no limit.
     pub queue_frames_max: u64,
-    /// The time between breaks of some connection, in milliseconds: frames on their way are lost, and both ends get a report.
+    /// Mean interval between broken connections, in milliseconds. Frames in flight are lost, and both ends are notified.
     pub break_every_ms: u64,
-    /// The time between frames that make no sense, in milliseconds.
+    /// Mean interval between frames of random bytes, in milliseconds.
     pub nonsense_every_ms: u64,
-    /// The time between connections of unknown nodes, in milliseconds: nodes that are no members, and nodes of other clusters.
+    /// Mean interval between connections from unknown peers, in milliseconds: non-members, and nodes of other clusters.
     pub stranger_every_ms: u64,
 }
 
@@ -127,10 +126,10 @@ impl NetworkFaults {
     }
 }
 
-/// As far as a wall clock jumps.
+/// Maximum size of a wall clock jump.
 const TEN_YEARS_MS: u64 = 315_576_000_000;
 
-/// The kinds of fault, by the names under which they can be switched off.
+/// The names of the kinds of faults that [`Faults::without`] can disable.
 pub const KINDS: [&str; 30] = [
     "delays",
     "spikes",
@@ -165,7 +164,7 @@ pub const KINDS: [&str; 30] = [
 ];
 
 impl Faults {
-    /// The faults of a seed: each kind is on in about two runs of three.
+    /// Draws fault rates. Each kind of fault is enabled in about 2 of 3 runs.
     pub fn draw(random: &mut Random) -> Self {
         let mut sometimes = |low, high| if random.one_in(3) { 0 } else { random.between(low, high) };
         let gentle = Self::none();
@@ -218,7 +217,7 @@ impl Faults {
         faults
     }
 
-    /// Nothing goes wrong.
+    /// Returns rates with all faults disabled.
     pub const fn none() -> Self {
         Self {
             network: NetworkFaults {
@@ -276,7 +275,7 @@ impl Faults {
         }
     }
 
-    /// As far as an engine of these capabilities can go through them.
+    /// Disables the faults that an engine with these capabilities does not support, and faults that exclude each other.
     #[must_use]
     pub(crate) fn for_engine(mut self, engine: Capabilities) -> Self {
         if !engine.membership_change {
@@ -294,7 +293,7 @@ impl Faults {
         self
     }
 
-    /// These faults without one kind of [`KINDS`].
+    /// Disables one kind of fault, named as in [`FAULT_KINDS`](super::FAULT_KINDS). An unknown name changes nothing.
     #[must_use]
     pub fn without(mut self, kind: &str) -> Self {
         let network = &mut self.network;

@@ -1,4 +1,4 @@
-//! Clusters that begin with a state. The initial members store it as a snapshot before they vote, and new members must receive it.
+//! Clusters with a non-empty initial state. The initial members store the state as a snapshot before they vote, and new members must receive it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::strikes::Strike;
 use super::{Happening, Ledger, Simulation};
 use crate::Random;
 
-/// A bootstrap with its snapshot takes about this long.
+/// Approximate duration of a bootstrap, including its snapshot.
 const BOOTSTRAP_NANOS: u64 = 60_000_000;
 
 impl<E: Engine> Simulation<E> {

@@ -6,7 +6,7 @@ use crate::kernel::journal::Journal;
 use crate::recording::{Event, Kind};
 
 impl Journal {
-    /// Logs changes of a node's role and positions.
+    /// Logs the changes of a node's role, generation, leader and commit index.
     pub(super) fn moved(&mut self, now: Time, node: NodeId, before: EngineStatus, after: EngineStatus) {
         let (role, generation, last) = (after.role.as_str(), after.generation, after.last);
         if before.role != after.role || before.generation != after.generation {
@@ -22,7 +22,7 @@ impl Journal {
         }
     }
 
-    /// The role and the positions of a node.
+    /// Records a node's role, generation, leader and last index.
     pub(super) fn record_standing(&mut self, now: Time, node: NodeId, standing: EngineStatus) {
         self.record(|| {
             let leader =
@@ -32,17 +32,17 @@ impl Journal {
         });
     }
 
-    /// A request ends.
+    /// Records the response to a request.
     pub(super) fn answers(&mut self, now: Time, node: NodeId, op: u64, what: impl FnOnce() -> String) {
         self.record(|| Event::when(now, Kind::Answer).on(node).numbered(op).saying(what()));
     }
 
-    /// A snapshot of all up to this entry was taken, received or restored.
+    /// Records that a snapshot up to `upto` was taken, received or restored.
     pub(super) fn snapshot(&mut self, now: Time, node: NodeId, upto: Index, what: &str) {
         self.record(|| Event::when(now, Kind::Snapshot).on(node).about(upto.0, upto.0).saying(what));
     }
 
-    /// A node begins to write this to its log.
+    /// Records that a node submits `batch` to its log.
     pub(super) fn writes(&mut self, now: Time, node: NodeId, seq: WriteSeq, batch: &Batch) {
         self.record(|| {
             let (mut event, mut words) = (Event::when(now, Kind::Write).on(node).numbered(seq.0), Vec::new());

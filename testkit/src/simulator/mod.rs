@@ -1,14 +1,12 @@
-//! [`Simulation`]: a whole cluster in one thread, in virtual time.
+//! [`Simulation`]: a deterministic simulation of one cluster, in one thread and in virtual time.
 //!
-//! The replicas are the real ones: engine, batching, forwarding, waiting lists, snapshots. Network, disk and clock are
-//! simulated, with the faults of [`Faults`]; or the disk is a [`Medium`] with a real log on it. One seed gives one run,
-//! to the last byte.
+//! The replicas are real, including engine, batching, forwarding, request queues and snapshots. The network, the disks and the clocks are
+//! simulated, with the faults of [`Faults`]. A disk can also be a [`Medium`] with a real log on it. A seed determines the whole run.
 //!
-//! A run has two phases. In the first, there are faults, and the checkers check every step. In the second, faults stop,
-//! and all nodes run that can: then there must soon be a leader, every request must be answered, and all replicas must
-//! agree.
+//! A run has 2 phases. In the fault phase, faults are injected and the checkers check every step. In the recovery phase, faults stop and
+//! every node that can start is started. Then a leader must be elected soon, every request must get a response, and the replicas must converge.
 //!
-//! The state machine is the [`Ledger`]. A [`Workload`] adds one of yours, with its clients and checkers.
+//! The state machine is the [`Ledger`]. A [`Workload`] adds your own state machine, with its clients and checkers.
 
 mod admin_requests;
 mod clients;
@@ -57,49 +55,49 @@ use crate::kernel::schedule::FaultSchedule;
 /// The parameters of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// All randomness comes from here.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// Events before faults stop.
+    /// Number of events in the fault phase.
     pub steps: u64,
-    /// How many nodes: drawn from the seed (1, 3 or 5) unless given.
+    /// Number of nodes. `None` draws 1, 3 or 5 from the seed.
     pub nodes: Option<u64>,
-    /// The faults: drawn from the seed unless given.
+    /// The fault rates. `None` draws them from the seed.
     pub faults: Option<Faults>,
 }
 
 impl Plan {
-    /// How many nodes there are.
+    /// Returns the number of nodes, given or drawn.
     pub fn nodes(&self) -> u64 {
         let mut setup = Random::new(self.seed).stream("size", 0);
         self.nodes.unwrap_or_else(|| [3, 3, 5, 5, 1][setup.below(5) as usize])
     }
 
-    /// The faults.
+    /// Returns the fault rates, given or drawn.
     pub fn faults(&self) -> Faults {
         self.faults.unwrap_or_else(|| Faults::draw(&mut Random::new(self.seed).stream("faults", 0)))
     }
 }
 
-/// The report of a run.
+/// Statistics of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Events carried out.
+    /// Number of events executed.
     pub steps: u64,
-    /// How much time passed in the simulation.
+    /// Simulated duration of the run.
     pub simulated: Duration,
-    /// A digest of everything that happened: the same seed gives the same one.
+    /// A digest of the event times and frame sizes. The same seed gives the same digest.
     pub trace: u64,
-    /// Properties and invariants evaluated.
+    /// Number of properties and invariants evaluated.
     pub checks: u64,
-    /// What happened to frames.
+    /// Counters of frames and partitions.
     pub network: NetworkCounts,
-    /// What happened, by name and how often.
+    /// Number of hits of each coverage mark.
     pub counts: BTreeMap<&'static str, u64>,
-    /// How long after the end of all faults there was a leader.
+    /// Time from the end of the fault phase until there was a leader.
     pub led_after: Option<Duration>,
 }
 
-/// A cluster at one moment of a run.
+/// The state of a simulated cluster during a run.
 #[derive(Debug)]
 pub struct Simulation<E: Engine> {
     plan: Plan,
@@ -114,7 +112,7 @@ pub struct Simulation<E: Engine> {
     admin_requests: AdminRequests,
     workload: Option<Box<dyn Workload>>,
     checkers: Checkers<E>,
-    /// Everything up to here has been committed by some node.
+    /// The highest commit index that any node has reached.
     committed: Index,
     chances: Chances,
     journal: Journal,
@@ -123,7 +121,7 @@ pub struct Simulation<E: Engine> {
     report: Report,
 }
 
-/// One random stream per concern, so that a change in one does not affect the others.
+/// One random stream per concern, so that a draw for one concern does not affect the others.
 #[derive(Debug)]
 struct Chances {
     disk: Random,
@@ -156,7 +154,7 @@ impl Chances {
     }
 }
 
-/// What is about to happen.
+/// An event in the queue.
 #[derive(Debug)]
 enum Happening {
     Frame(Packet),
@@ -182,7 +180,7 @@ impl From<Packet> for Happening {
     }
 }
 
-/// What happens to one incarnation of a node.
+/// An event for one incarnation of a node. It is dropped if the node has restarted.
 #[derive(Debug)]
 enum Own {
     Wake,
@@ -198,7 +196,7 @@ enum Own {
 const CLIENTS: u64 = 4;
 
 impl<E: Engine> Simulation<E> {
-    /// A cluster at its beginning, on disks that `disks` makes, each engine with the options that `engine` gives it.
+    /// Creates the cluster, and schedules the first starts, requests and faults. `disks` creates each disk; `engine` returns each engine's options.
     fn new(
         plan: &Plan,
         disks: &mut dyn FnMut(NodeId, u64) -> Disk,
@@ -221,7 +219,7 @@ impl<E: Engine> Simulation<E> {
                 config.snapshot_source = SnapshotSource::Follower;
             }
             let disk = disks(*id, random.stream("medium", id.0).next());
-            // A node that waits to be added gets no members.
+            // A spare node starts with an empty membership, and waits to be added.
             let given =
                 if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
             Member::new(*id, given, config, engine(*id), clock_error, disk, random.stream("member", id.0))
@@ -261,12 +259,12 @@ impl<E: Engine> Simulation<E> {
         simulation
     }
 
-    /// The nodes.
+    /// Returns all nodes, including spares.
     pub fn members(&self) -> &[Member<E>] {
         &self.members
     }
 
-    /// Whether faults have stopped.
+    /// Returns whether the recovery phase has begun.
     const fn is_calm(&self) -> bool {
         self.schedule.stopped_at().is_some()
     }
@@ -280,12 +278,12 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// A node's place among the members.
+/// Returns the position of `node` in `Simulation::members`.
 fn position(node: NodeId) -> usize {
     (node.0 as usize).wrapping_sub(1)
 }
 
-/// A node's options: small budgets, so that limits are met.
+/// Draws a node's configuration. Budgets are often small, so that runs reach the limits.
 fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
     let mut either = |small, large| if random.one_in(2) { small } else { large };
     NodeConfig::default()
@@ -302,7 +300,7 @@ fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
         .inflight_frame_bytes_max(either(512, 1 << 20))
 }
 
-/// A digest of one more thing.
+/// Adds `part` to a running digest.
 fn mix(digest: u64, part: u64) -> u64 {
     (digest ^ part).wrapping_mul(0x0100_0000_01b3).rotate_left(31)
 }

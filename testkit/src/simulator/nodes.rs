@@ -1,4 +1,4 @@
-//! The events of a node, and the outputs of its replica.
+//! Handles the events of a node, and executes the outputs of its replica. This module takes the place of the node's driver.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::cluster::{IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running
 use crate::kernel::coverage::hit;
 use crate::recording::{Event, Kind};
 
-/// How long a log waits before it looks whether there is room again.
+/// Interval at which a log retries a write while its disk is full.
 const FULL_FOR: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Simulation<E> {
@@ -32,7 +32,7 @@ impl<E: Engine> Simulation<E> {
                     running.replica.durable(local, seq);
                     self.checkers.written(&self.members, at)?;
                 }
-                // The disk is full: the log tries again a little later.
+                // The disk is full: the log retries a little later.
                 Ok(None) if member.disk.under_way() > 0 => self.to(at, FULL_FOR, Own::Written),
                 Ok(None) => {}
                 Err(error) => {
@@ -80,7 +80,7 @@ impl<E: Engine> Simulation<E> {
         self.settle(at)
     }
 
-    /// A disk reports an error, and its node stops.
+    /// Stops a node whose disk has returned an error.
     fn disk_failed(&mut self, at: usize, error: &StorageError) {
         let cause = error.to_string();
         if let Some(running) = &mut self.members[at].running {
@@ -123,7 +123,7 @@ impl<E: Engine> Simulation<E> {
         self.settle(at)
     }
 
-    /// Carries out the next piece of work for the state machine.
+    /// Executes the next item in the node's apply queue.
     fn apply(&mut self, at: usize) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
@@ -193,8 +193,8 @@ impl<E: Engine> Simulation<E> {
         self.settle(at)
     }
 
-    /// A state machine cannot continue. That is correct only if the others agreed on a later version while its node was no member: then it
-    /// is upgraded, and started again.
+    /// Handles a failure of the state machine. The failure is a violation, unless the cluster agreed on a later version while the node was not a
+    /// member. In that case the node is upgraded and restarted.
     fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
         if !what.starts_with("all members have agreed on version") {
             return Err(Violation { property, what });
@@ -221,7 +221,7 @@ impl<E: Engine> Simulation<E> {
         ops.into_iter().for_each(|op| self.answer_workload(op));
     }
 
-    /// Advances a replica, checks it, and carries out its outputs.
+    /// Advances a replica, runs the checkers, and executes the replica's outputs.
     pub(super) fn settle(&mut self, at: usize) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
@@ -273,7 +273,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// The process ends while a driver carries out the outputs of a step. Their order is not promised, so any part of them may be done.
+    /// Crashes a node while it executes the outputs of a step. The order of outputs is unspecified, so any subset of them may have been executed.
     fn crash_in_step(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
         self.count("crashes in a step");
         let chance = &mut self.chances.step;
@@ -359,7 +359,7 @@ impl<E: Engine> Simulation<E> {
         self.read(at, reads);
     }
 
-    /// Makes sure that a node wakes when its own clock shows `deadline`.
+    /// Schedules a wake-up for the time at which the node's own clock reaches `deadline`, unless an earlier wake-up is scheduled.
     fn wake_by(&mut self, at: usize, deadline: Time) {
         let member = &mut self.members[at];
         let wake = member.global(deadline);
@@ -381,5 +381,5 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// Snapshots travel in pieces this small, so that several are needed.
+/// Size of a snapshot chunk. It is small, so that a transfer needs several chunks.
 const CHUNK_BYTES: usize = 512;

@@ -1,4 +1,4 @@
-//! Removed members are shut down for good: an operator may do so as soon as the change is answered as done.
+//! Permanent shutdown of removed members. An operator may shut a member down as soon as its removal is acknowledged.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use consensus_api::{Engine, NodeId, Role, Time};
 use super::{Happening, Simulation, position};
 
 impl<E: Engine> Simulation<E> {
-    /// A change that removed these members was answered as done: some operators shut them down, now or a little later.
+    /// Schedules the shutdown of some of the members that an acknowledged change has removed, immediately or a little later.
     pub(super) fn plan_retirements(&mut self, ticket: u64, leaving: Vec<NodeId>) {
         for node in leaving {
             let chance = &mut self.chances.retirement;
@@ -19,8 +19,8 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// A removed node loses its power and its disk, and never comes back. Not if another operator has added it again,
-    /// and not if it is an initial member whose answer another one still needs.
+    /// Shuts a removed node down permanently, and wipes its disk. Does nothing if the node may have been added again, or if the bootstrap
+    /// still needs the node.
     pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
         let at = position(node);
         let wanted = self.admin_requests.may_bring_back(node, ticket) || self.is_member_again(node);
@@ -40,7 +40,7 @@ impl<E: Engine> Simulation<E> {
         self.fell(at, "removed members switched off", how, Duration::ZERO);
     }
 
-    /// Whether the newest leader's membership lists it.
+    /// Returns whether the membership of the newest leader contains `node`.
     fn is_member_again(&self, node: NodeId) -> bool {
         let leading = self.members.iter().filter_map(|member| {
             let engine = member.engine()?;

@@ -1,4 +1,4 @@
-//! A run from beginning to end.
+//! [`Run`]: the main loop of a simulation, and the liveness checks of the recovery phase.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::recording::{Kind, Recording};
 
 pub(crate) type Checked = Result<(), Violation>;
 
-/// The violation with which a run failed, and the report up to there.
+/// The violation that ended a run, and the report up to that point.
 type Failed = Box<(Violation, Report)>;
 
-/// After faults stop, so much simulated time is allowed until all requests are answered and all replicas agree: request
-/// deadlines, two elections, a snapshot transfer.
+/// Simulated time in which all requests must get responses and all replicas must converge, once faults have stopped. It covers request
+/// timeouts, 2 elections and a snapshot transfer.
 const CALM_MAX: Duration = Duration::from_secs(60);
-/// Requests are made for so long in the second phase.
+/// Time for which clients keep sending requests in the recovery phase.
 const CALM_ASKS: Duration = Duration::from_secs(6);
-/// The most events of this second phase: no node may keep itself busy for ever.
+/// Maximum number of events in the recovery phase. It detects a livelock.
 const CALM_STEPS_MAX: u64 = 2_000_000;
-/// After faults stop, there is a leader within so many of the longest election timeouts.
+/// Time in which a leader must be elected once faults have stopped, in multiples of the longest election timeout.
 const LEADER_TIMEOUTS: u32 = 10;
-/// The last lines of a run that are kept.
+/// Number of log lines that a run keeps.
 const JOURNAL_LINES_MAX: usize = 200;
 
-/// How a plan is run, with options.
+/// A builder that configures and executes one run.
 ///
 /// ```no_run
 /// # use quorate_testkit::simulator::{Medium, Plan, Run};
@@ -42,67 +42,67 @@ pub struct Run {
     watch: Watch,
     workload: Option<Box<dyn Workload>>,
     lines_max: usize,
-    /// The last lines of what happened, once it has.
+    /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging) was called.
     pub told: Vec<String>,
-    /// What happened, once it has, if the run was [recording](Self::recording).
+    /// The recording of the run. Filled by [`go`](Self::go) if [`recording`](Self::recording) was called.
     pub recorded: Option<Recording>,
 }
 
 impl Run {
-    /// A plan, on disks that are a model.
+    /// Prepares a run of `plan` on model disks.
     pub fn of(plan: Plan) -> Self {
         let disks = Box::new(|_, _| Disk::default());
         let (watch, workload) = (Watch::default(), None);
         Self { plan, disks, watch, workload, lines_max: 0, told: Vec::new(), recorded: None }
     }
 
-    /// On disks of these media: each node's is made once, of its number and a seed.
+    /// Runs on real logs instead of model disks. `make` is called once for each node, with the node's id and a seed.
     #[must_use]
     pub fn on<M: Medium>(mut self, mut make: impl FnMut(NodeId, u64) -> M + 'static) -> Self {
         self.disks = Box::new(move |node, seed| Disk::on(make(node, seed)));
         self
     }
 
-    /// With a state machine of yours on each node. Its clients make the requests. It serves one run.
+    /// Runs your own state machine on each node. The workload's clients send the requests. A workload serves a single run.
     #[must_use]
     pub fn serving(mut self, workload: impl Workload + 'static) -> Self {
         self.workload = Some(Box::new(workload));
         self
     }
 
-    /// With one checker only, by its name (of [`CHECKERS`](crate::checkers::CHECKERS)).
+    /// Enables only the checker with this name, one of [`CHECKERS`](crate::checkers::CHECKERS).
     #[must_use]
     pub const fn watched_by(mut self, checker: &'static str) -> Self {
         self.watch = Watch::only(checker);
         self
     }
 
-    /// Keeps a log of what happened.
+    /// Keeps the last lines of the run's log in [`told`](Self::told).
     #[must_use]
     pub const fn telling(mut self) -> Self {
         self.lines_max = JOURNAL_LINES_MAX;
         self
     }
 
-    /// Recording what happens: as much of the end as this recording keeps. That changes nothing of the run.
+    /// Records the run into `into`, which keeps the newest events. Recording does not change the run.
     #[must_use]
     pub fn recording(mut self, into: Recording) -> Self {
         self.recorded = Some(into);
         self
     }
 
-    /// Runs the plan to its end.
+    /// Runs the plan to its end, with the engine's default options.
     ///
     /// # Errors
-    /// The [`Violation`] of the first property that did not hold, with the report up to there.
+    /// The first [`Violation`], with the report up to that point.
     pub fn go<E: Engine>(&mut self) -> Result<Report, Failed> {
         self.go_with::<E>(|_| E::Options::default())
     }
 
-    /// Runs the plan to its end, on engines with these options: those of each node are asked for once.
+    /// Runs the plan to its end. `engine` is called once for each node, and returns the options of that node's engine.
     ///
     /// # Errors
-    /// As for [`go`](Self::go).
+    /// The first [`Violation`], with the report up to that point.
     pub fn go_with<E: Engine>(
         &mut self,
         mut engine: impl FnMut(NodeId) -> E::Options,
@@ -116,7 +116,7 @@ impl Run {
             Some(workload) => simulation.serve(workload),
             None => simulation.draw_initial_state(),
         }
-        // An engine's own invariants are asserts: a panic is a violation like any other.
+        // Engines assert their invariants, so a panic counts as a violation.
         let ran = catch_unwind(AssertUnwindSafe(|| simulation.run_through()));
         let ended = ran.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
@@ -140,10 +140,10 @@ impl Run {
     }
 }
 
-/// Runs a plan to its end, on disks that are a model.
+/// Runs a plan to its end, on model disks.
 ///
 /// # Errors
-/// The [`Violation`] of the first property that did not hold, with the report up to there.
+/// The first [`Violation`], with the report up to that point.
 pub fn run<E: Engine>(plan: Plan) -> Result<Report, Failed> {
     Run::of(plan).go::<E>()
 }
@@ -216,13 +216,13 @@ impl<E: Engine> Simulation<E> {
         self.workload.as_ref().and_then(|workload| workload.violation()).map_or(Ok(()), Err)
     }
 
-    /// Until when a node is frozen, if it is.
+    /// Returns the end of the node's pause, if the node is paused.
     fn frozen(&self, node: NodeId) -> Option<Time> {
         let until = self.members[position(node)].paused_until;
         (until > self.queue.now()).then_some(until)
     }
 
-    /// Once faults have stopped there is soon a leader, if the engine has leaders.
+    /// Checks that a leader is elected soon after faults stop, if the engine has leaders.
     fn check_leader(&mut self) -> Checked {
         let Some(since) =
             self.schedule.stopped_at().filter(|_| E::CAPABILITIES.leader && self.report.led_after.is_none())
@@ -246,8 +246,12 @@ impl<E: Engine> Simulation<E> {
         Err(Violation { property, what: format!("no leader {limit:?} later") })
     }
 
-    /// Whether everything is answered, a leader (or, without leaders, any member that proposes) has committed all of its
-    /// log, and that is all that anybody ever committed, no change of its membership is under way, and all members have applied that log and hold the same.
+    /// Returns whether the cluster has converged:
+    ///
+    /// * Every request has a response.
+    /// * A leader (without leaders, any proposer) has committed its whole log, and no node has ever committed more.
+    /// * No membership change is in progress.
+    /// * All members have applied that log, and have the same state.
     fn is_alike(&self) -> bool {
         let leading = self.members.iter().filter_map(|member| {
             let standing = member.engine()?.standing();
@@ -262,7 +266,7 @@ impl<E: Engine> Simulation<E> {
         if upto < self.committed {
             return false;
         }
-        // A member that lost its disk does not count until its new disk is recorded.
+        // A member that lost its disk does not count until the membership records its new disk.
         let is_out = |member: &super::Member<E>| {
             let known = membership.store(member.id);
             member.lost || member.wiped && known.is_some() && known != member.store()

@@ -1,5 +1,5 @@
-//! Clients with sessions: they number their commands, and send each several times, to any node, also while an
-//! earlier attempt is under way, and sometimes after it was answered.
+//! Simulated clients with sessions. They send each command several times to random nodes: while an earlier attempt is in flight, and
+//! sometimes after the response.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{Happening, Simulation, Violation};
 use crate::cluster::OpId;
 
 impl<E: Engine> Simulation<E> {
-    /// A client with a session sends a new request, and will send another later.
+    /// Sends a client's next request in its session, and schedules the request after it.
     pub(super) fn ask_in_session(&mut self, client: u64) -> Checked {
         let wait = self.chances.session.between(10_000, 1_000_000);
         self.queue.schedule_in(Duration::from_micros(wait), Happening::AskInSession { client });
@@ -22,7 +22,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// Sends a numbered command, for the first time or again.
+    /// Sends or resends a request in a session, and schedules the next attempt.
     pub(super) fn ask_for(&mut self, ticket: u64) -> Checked {
         let now = self.queue.now();
         let Some(request) = self.numbered.requests.get(&ticket).cloned() else { return Ok(()) };
@@ -56,8 +56,8 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    /// The next node to send to: any; once faults have stopped, one that knows a leader or needs none. A
-    /// removed node may never know one again.
+    /// Draws the node for the next attempt. In the recovery phase, prefers nodes that know a leader or need none, because a removed node
+    /// may never learn of a leader again.
     fn next_node(&mut self) -> usize {
         let decides = |member: &super::Member<E>| {
             let standing = member.engine().map(Engine::standing);
@@ -69,7 +69,7 @@ impl<E: Engine> Simulation<E> {
         choice[self.chances.session.below(choice.len() as u64) as usize]
     }
 
-    /// A request in a session got its reply.
+    /// Records and checks the reply to a request in a session.
     pub(super) fn replied(&mut self, ticket: OpId, reply: Result<SessionAnswer, Error>) -> Checked {
         let Some(request) = self.numbered.requests.get_mut(&ticket) else { return Ok(()) };
         let client = request.client;
@@ -91,7 +91,7 @@ impl<E: Engine> Simulation<E> {
                 self.numbered.end_session(session);
                 self.count("sessions expired");
             }
-            // Only a command whose answer the client has may be one that it no longer waits for.
+            // Any other reply is valid only if the client no longer waits for it.
             other => self.checkers.unanswered(ticket, request, &other)?,
         }
         Ok(())

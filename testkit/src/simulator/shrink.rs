@@ -1,24 +1,24 @@
-//! [`shrink`]: makes a failing plan simpler as long as it fails in the same way.
+//! [`shrink`]: simplifies a failing plan for as long as it violates the same property.
 
 use super::faults::KINDS;
 use super::{Faults, Plan, Violation};
 use crate::kernel::shrink::Shrinker;
 
-/// A plan that still fails.
+/// The result of [`shrink`].
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The simplest that was found.
+    /// The simplest failing plan that was found.
     pub plan: Plan,
-    /// How it fails.
+    /// The violation of `plan`.
     pub violation: Violation,
-    /// How many runs it took.
+    /// Number of runs that the search took.
     pub runs: u64,
-    /// The kinds of fault that were not needed.
+    /// The kinds of faults that the failure does not need.
     pub without: Vec<&'static str>,
 }
 
-/// Tries fewer steps, fewer nodes, no faults of a kind, and without single fault events, and keeps whatever still violates
-/// the same property. `fails` runs a plan; `runs_max` is how often it may.
+/// Searches for a simpler plan that violates the same property: with fewer steps, fewer nodes, fewer kinds of faults, and single faults
+/// skipped. `fails` runs a plan and returns its violation. It is called at most `runs_max` times.
 pub fn shrink(
     plan: Plan,
     violation: Violation,

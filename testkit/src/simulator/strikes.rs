@@ -1,5 +1,5 @@
-//! Random faults: crashes, partitions, pauses, clocks, connections, disks. A new kind of fault gets a [`Strike`] here,
-//! its odds in `Faults`, and its mark in `coverage`.
+//! The nemesis: injects crashes, partitions, pauses, and faults of clocks, connections and disks. A new kind of fault needs a variant of
+//! [`Fault`], a rate in `Faults`, and a mark in `coverage`.
 
 use std::time::Duration;
 
@@ -14,32 +14,32 @@ use crate::kernel::partition;
 use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
-/// A fault.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Strike {
-    /// A node crashes, or all of them.
+    /// One node crashes, or all nodes crash.
     Crash,
     /// A node crashes during the bootstrap, or soon after it.
     EarlyCrash,
-    /// The network falls apart.
+    /// The network is partitioned.
     Partition,
-    /// It falls apart again, having been whole for a moment.
+    /// The network is partitioned again, shortly after a partition has healed.
     Flap,
-    /// A process freezes.
+    /// A process is paused.
     Pause,
     /// A connection breaks.
     Break,
-    /// A frame arrives that makes no sense.
+    /// A frame of random bytes arrives.
     Nonsense,
-    /// A node connects that is no member, or is of another cluster.
+    /// A non-member, or a node of another cluster, connects.
     Stranger,
     /// A wall clock jumps.
     Jump,
-    /// A disk is about to fail.
+    /// One of the next operations of a disk fails.
     DiskError,
-    /// What a disk holds is damaged while its node is down.
+    /// A disk is corrupted while its node is down.
     DiskDamage,
-    /// A disk is lost whole.
+    /// A disk is replaced by an empty disk.
     DiskWipe,
 }
 
@@ -55,7 +55,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// Queues the next strike of a kind; none when its mean time is 0.
+    /// Schedules the next fault of a kind, unless that kind is disabled.
     fn plan_strike(&mut self, strike: Strike) {
         let mean_ms = match strike {
             Strike::Crash => self.faults.crash_every_ms,
@@ -140,7 +140,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    /// A wall clock is off by anything from seconds to years. Always one of the same few: a majority is right.
+    /// Offsets a wall clock by anything from seconds to years. Only a fixed minority of the nodes is affected, so most clocks stay correct.
     fn jump(&mut self, chosen: usize, chance: &mut crate::Random) {
         let wrong_max = (self.plan.nodes() as usize - 1) / 2;
         let at = chosen % wrong_max.max(1);
@@ -153,7 +153,7 @@ impl<E: Engine> Simulation<E> {
         self.journal.log(self.queue.now(), Kind::Fault, node, what);
     }
 
-    /// A node loses its power, and with it all that was not durable.
+    /// Simulates a power loss: the node loses all data that is not durable, and restarts after `down`.
     pub(super) fn crash(&mut self, at: usize, down: Duration) {
         if self.members[at].running.is_none() {
             return;
@@ -162,7 +162,7 @@ impl<E: Engine> Simulation<E> {
         self.fell(at, "crashes", "loses its power", down);
     }
 
-    /// A node's process has ended.
+    /// Fails the open requests of a node whose process has ended, and schedules its restart.
     pub(super) fn fell(&mut self, at: usize, mark: &'static str, how: &str, down: Duration) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
         self.checkers.crashed(at);
@@ -173,15 +173,15 @@ impl<E: Engine> Simulation<E> {
         self.queue.schedule_in(down, Happening::Restart { node });
     }
 
-    /// A disk has failed: the node stops, as it must, and is started again.
+    /// Ends the process of a node that has stopped on a disk error, and schedules its restart.
     pub(super) fn stopped_by_disk(&mut self, at: usize, cause: &str) {
         self.members[at].end();
         let down = Duration::from_micros(self.chances.crash.below(1_000_000));
         self.fell(at, "nodes stopped by their disk", &format!("stops: {cause}"), down);
     }
 
-    /// A transport refuses nodes of another cluster, and reports that. A node that is no member, but knows the secret,
-    /// can connect; here it sends invalid frames. Removed members, which send valid ones, are among the nodes.
+    /// Simulates an unknown peer. A transport rejects a node of another cluster, and reports the rejection. A non-member that knows the secret
+    /// can connect; here it sends an invalid frame. Valid frames from non-members come from the removed members of the run.
     fn stranger(&mut self, at: usize, chance: &mut crate::Random) -> Checked {
         let stranger = NodeId(STRANGERS_FROM + chance.below(3));
         if chance.one_in(3) {
@@ -219,7 +219,7 @@ impl<E: Engine> Simulation<E> {
         self.arrival(position(b), TransportEvent::Connected(a))
     }
 
-    /// Passes an arrival to a node.
+    /// Passes a transport event to a node, unless the node is paused or down.
     pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
         let (local, wall) = (member.local(self.queue.now()), member.wall(self.queue.now()));
@@ -289,7 +289,7 @@ impl<E: Engine> Simulation<E> {
         self.settle(at)
     }
 
-    /// Faults stop; every node runs that can.
+    /// Starts the recovery phase: ends all faults, and starts every node that can start.
     pub(super) fn be_calm(&mut self) -> Checked {
         self.schedule.stop(self.queue.elapsed());
         self.network.heal();
@@ -306,5 +306,5 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// Nodes of this number and above are in no cluster here.
+/// The lowest node id of unknown peers.
 const STRANGERS_FROM: u64 = 1000;

@@ -1,4 +1,4 @@
-//! [`Workload`]: a state machine of yours on the simulated nodes, with its clients and checkers.
+//! [`Workload`]: your own state machine on the simulated nodes, with its clients and checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,61 +14,61 @@ use crate::cluster::{History, OpId, OperationKind as Kind, parts};
 
 /// A state machine on each simulated node, with its clients and checkers. See [`Run::serving`](super::Run::serving).
 ///
-/// The workload owns the state machines, and the simulator says what each node does to its own. Commands travel as the padding of the
-/// [`Ledger`](super::Ledger)'s, and states in its snapshots, so the simulator's checkers check them too. Times are those of the
-/// simulation, which no node knows.
+/// The workload owns the state machines, and the simulator calls it for each operation of a node on its state machine. Commands are carried
+/// in the padding of [`Ledger`](super::Ledger) commands, and states in the ledger's snapshots, so the simulator's checkers cover them too.
+/// All times are true simulated time, which no node can read.
 pub trait Workload: fmt::Debug {
-    /// The clients act. Returns the time until their next turn.
+    /// Polls the clients, which may send requests through `turn`. Returns the time until the next poll.
     fn turn(&mut self, turn: &mut Turn<'_>) -> Duration;
 
-    /// A node starts with an empty state machine. Requests that it got before have no answer.
+    /// Called when a node starts with an empty state machine. The node's earlier requests get no response.
     fn start(&mut self, node: NodeId);
 
-    /// A node applies the command of a request.
+    /// Called when a node applies the command of `request`.
     fn apply(&mut self, now: Time, node: NodeId, at: ApplyContext, request: u64, command: Bytes);
 
-    /// A node takes a snapshot of its state machine.
+    /// Returns a snapshot of a node's state machine.
     fn snapshot(&mut self, node: NodeId) -> Vec<u8>;
 
-    /// A node restores a snapshot, its own or that of another node.
+    /// Called when a node restores a snapshot, which any node may have taken.
     fn restore(&mut self, node: NodeId, snapshot: &[u8]);
 
-    /// The node that got a request answers it: it has applied the command, or its state machine may be read now.
+    /// Called when `request` succeeds on the node that received it: the node has applied the command, or its state machine may be read now.
     fn answer(&mut self, now: Time, request: u64);
 
-    /// The node that got a request ends it with an error. A command may be applied all the same.
+    /// Called when `request` ends with an error. A command may be applied nevertheless.
     fn fail(&mut self, now: Time, request: u64);
 
-    /// A property that did not hold. The simulator asks after each event.
+    /// Returns the first violated property, if there is any. Called after each event.
     fn violation(&self) -> Option<Violation>;
 
-    /// What has yet to happen once faults have stopped. The run continues for it, and fails with this if it takes a minute.
+    /// Returns a liveness property that does not hold yet. The recovery phase continues until there is none, and fails with it after 1 minute.
     fn outstanding(&self) -> Option<Violation>;
 
-    /// What happened, by name and how often, for the [`Report`](super::Report).
+    /// Returns the workload's coverage marks, for the [`Report`](super::Report).
     fn counts(&self) -> BTreeMap<&'static str, u64>;
 }
 
-/// A node that runs, as a program on it sees it.
+/// The view that a program on a running node has of that node.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct RunningNode {
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its monotonic clock, which drifts.
+    /// The reading of the node's monotonic clock, which drifts.
     pub clock: Time,
-    /// The leader, as far as it knows.
+    /// The leader that the node knows.
     pub leader: Option<NodeId>,
 }
 
-/// A turn of a [`Workload`]'s clients.
+/// One poll of a [`Workload`]'s clients, through which they send requests.
 #[derive(Debug)]
 pub struct Turn<'a> {
-    /// The time of the simulation.
+    /// The current simulated time.
     pub now: Time,
-    /// The nodes that run and are not paused. Only these take requests.
+    /// The nodes that are running and not paused. Only these nodes accept requests.
     pub nodes: Vec<RunningNode>,
-    /// The run is about to end: it does so once all requests are answered, and nothing is [outstanding](Workload::outstanding).
+    /// Whether the run is ending. It ends once all requests have responses, and nothing is [outstanding](Workload::outstanding).
     pub is_closing: bool,
     history: &'a mut History,
     incarnations: Vec<u64>,
@@ -87,7 +87,7 @@ impl Turn<'_> {
         self.ask(node, Kind::Write, Request::Propose(command))
     }
 
-    /// Reads on one of the [`nodes`](Self::nodes). Returns the number of the request.
+    /// Starts a read on one of the [`nodes`](Self::nodes). Returns the number of the request.
     pub fn read(&mut self, node: NodeId, level: ReadLevel) -> u64 {
         self.ask(node, Kind::Read { level, floor: 0 }, Request::Read(level))
     }
@@ -101,7 +101,7 @@ impl Turn<'_> {
 }
 
 impl<E: Engine> Simulation<E> {
-    /// The clients of this workload take the place of the simulator's own, except those with sessions.
+    /// Installs a workload. Its clients replace the simulator's clients, except those with sessions.
     pub(super) fn serve(&mut self, workload: Box<dyn Workload>) {
         self.workload = Some(workload);
         self.queue.retain(|happening| !matches!(happening, Happening::Ask { .. }));
@@ -121,7 +121,7 @@ impl<E: Engine> Simulation<E> {
         let wait = workload.turn(&mut turn);
         let requests = turn.requests;
         self.at(now + wait, Happening::Turn { is_closing });
-        // A node may crash in its step, so each gets all of its requests first.
+        // A node may crash in its step, so each node gets all of its requests before any step.
         let asked: BTreeSet<usize> = requests.iter().map(|(node, ..)| position(*node)).collect();
         for (node, op, request) in requests {
             self.journal.line(now, || format!("request {op} is asked of node {node}"));
@@ -141,7 +141,7 @@ impl<E: Engine> Simulation<E> {
         asked.into_iter().try_for_each(|at| self.settle(at))
     }
 
-    /// The next turns are the last ones.
+    /// Sets [`Turn::is_closing`] for all further polls.
     pub(super) fn close_workload(&mut self) {
         for happening in self.queue.events_mut() {
             if let Happening::Turn { is_closing } = happening {
@@ -150,7 +150,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// A node has started, with the snapshot that its disk holds.
+    /// Notifies the workload that a node has started, and restores the snapshot on the node's disk.
     pub(super) fn start_workload(&mut self, at: usize) {
         let Some(workload) = &mut self.workload else { return };
         workload.start(self.members[at].id);
@@ -159,7 +159,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// A node has applied an entry.
+    /// Passes the commands of an applied entry to the workload.
     pub(super) fn apply_workload(&mut self, at: usize, entry: &Entry) {
         let member = &self.members[at];
         let (Some(workload), Some(running)) = (&mut self.workload, &member.running) else { return };
@@ -185,7 +185,7 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    /// A node's snapshot. That of a workload follows it, and then the length of the first.
+    /// Takes a node's snapshot. With a workload, the layout is: the node's part, the workload's part, the length of the node's part.
     pub(super) fn snapshot(&mut self, at: usize) -> Result<(SnapshotMark, Bytes), Violation> {
         let running = self.members[at].running.as_ref().expect("only a node that runs takes a snapshot");
         let (mark, own) =

@@ -1,52 +1,52 @@
-//! [`Choice`]: what may happen next, and how it happens.
+//! [`Choice`]: the possible next events of a [`Workbench`], and their execution.
 
 use consensus_api::{Engine, Event, NodeId, Role, Time};
 
 use super::Workbench;
 use crate::Random;
 
-/// One thing that happens.
+/// One event of a [`Workbench`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Choice {
-    /// The packet at this place arrives.
+    /// Delivers the packet at this position in [`Workbench::packets`].
     Deliver(usize),
-    /// It arrives, and stays on its way: it will come again.
+    /// Delivers the packet at this position, and keeps a duplicate in flight.
     Repeat(usize),
-    /// It is lost.
+    /// Drops the packet at this position.
     Lose(usize),
-    /// The oldest write of this member becomes durable.
+    /// Makes the oldest pending write of this member durable.
     Write(NodeId),
-    /// This member loses its power, and with it all that is not durable, and starts again.
+    /// Crashes and restarts this member. It loses all writes that are not durable.
     Crash(NodeId),
-    /// Time passes for all until this member has waited long enough for whatever it waits for.
+    /// Advances all clocks to this member's deadline, and sends a tick to this member only.
     Timeout(NodeId),
-    /// A client proposes something.
+    /// Proposes a command on this member.
     Propose(NodeId),
-    /// A client reads.
+    /// Starts a read on this member.
     Read(NodeId),
 }
 
 /// The limits of a search, or of random choices.
 #[derive(Clone, Debug)]
 pub struct Bounds {
-    /// The members whose timers expire; others only answer.
+    /// The members whose timers may expire. The other members only respond.
     pub timeouts: Vec<NodeId>,
-    /// No member goes beyond this round.
+    /// The round from which a member starts no further election.
     pub rounds_max: u64,
-    /// So many proposals.
+    /// Maximum number of proposals.
     pub proposals_max: u64,
-    /// So many reads.
+    /// Maximum number of reads.
     pub reads_max: u64,
-    /// So many crashes.
+    /// Maximum number of crashes.
     pub crashes_max: u64,
-    /// Packets may come again.
+    /// Whether packets may be duplicated.
     pub repeats: bool,
-    /// So many packets on their way at most: what comes on top is lost, the oldest first.
+    /// Maximum number of packets in flight. The oldest packets are dropped beyond it.
     pub packets_max: usize,
 }
 
 impl<E: Engine> Workbench<E> {
-    /// What may happen now, within these bounds.
+    /// Returns the choices that are possible now, within `bounds`.
     pub fn choices(&self, bounds: &Bounds) -> Vec<Choice> {
         let under_way = self.packets().len();
         let mut choices: Vec<Choice> = (0..under_way).map(Choice::Deliver).collect();
@@ -76,11 +76,11 @@ impl<E: Engine> Workbench<E> {
         choices
     }
 
-    /// Lets it happen, checks every invariant of the engines, and that what is committed never changes. `false` if it
-    /// cannot happen.
+    /// Executes a choice, checks all invariants of the engines, and checks that committed entries never change. Returns false if the choice
+    /// is not possible.
     ///
     /// # Panics
-    /// When an invariant does not hold.
+    /// If an invariant is violated.
     pub fn choose(&mut self, choice: &Choice) -> bool {
         let under_way = self.packets().len();
         match choice {
@@ -117,21 +117,21 @@ impl<E: Engine> Workbench<E> {
         true
     }
 
-    /// A client of this node proposes a command.
+    /// Proposes `command` on `node`.
     pub fn propose(&mut self, node: NodeId, command: &[u8]) {
         let entry = self.entry(node, command);
         self.cluster.step(node.0, Event::Propose(entry));
     }
 
-    /// The transport reports to this node that it cannot reach that peer: messages on their way there may be lost.
+    /// Reports to `node` that `peer` is unreachable, so that messages in flight to `peer` may be lost.
     pub fn report_unreachable(&mut self, node: NodeId, peer: NodeId) {
         self.cluster.step(node.0, Event::Unreachable(peer));
     }
 
-    /// A random choice, if there is any within these bounds.
+    /// Draws a random choice within `bounds`. Returns `None` if no choice is possible.
     pub fn chance(&self, random: &mut Random, bounds: &Bounds) -> Option<Choice> {
         let choices = self.choices(bounds);
-        // Packets are many and crashes few, or nothing would ever come to an end.
+        // Crashes, timeouts and duplicates must be rare, or the cluster would never make progress.
         let rare =
             |choice: &&Choice| matches!(choice, Choice::Crash(_) | Choice::Timeout(_) | Choice::Repeat(_));
         let common: Vec<&Choice> = choices.iter().filter(|choice| !rare(choice)).collect();

@@ -1,4 +1,4 @@
-//! The content of a member's disk before it starts; and snapshots, taken and sent to another member.
+//! The methods of [`Workbench`] that prepare disks, and take and transfer snapshots.
 
 use consensus_api::{Engine, Entry, Generation, Index, NodeId, Op, SnapshotMark};
 
@@ -6,9 +6,8 @@ use super::Workbench;
 use crate::protocol::{EngineDisk, Image};
 
 impl<E: Engine> Workbench<E> {
-    /// Starts a member again on a given disk: this hard state, a snapshot that covers everything up to an index (none
-    /// if that is zero), and behind it empty entries of these rounds. Round `r` was led by the same member on all
-    /// disks.
+    /// Restarts a member on a prepared disk. The disk has `hard_state`, a snapshot up to the index `snapshot` (none if that is 0), and then one
+    /// no-op entry for each of `rounds`. A round has the same leader on all prepared disks.
     pub fn start_on(&mut self, node: NodeId, hard_state: Op, snapshot: Index, rounds: &[u64]) {
         let leader_of = |round: u64| NodeId(round % (self.nodes().len() as u64).max(1) + 1);
         let generation = |round| Generation::new(round, leader_of(round));
@@ -29,8 +28,7 @@ impl<E: Engine> Workbench<E> {
         self.restart_on(node, disk);
     }
 
-    /// Starts a member again on what its disk holds, except for this hard state: as if it had been in a round that no
-    /// other member has seen.
+    /// Restarts a member on its own disk with another hard state, as if it had been in a round that no other member has seen.
     pub fn start_with(&mut self, node: NodeId, hard_state: Op) {
         let mut disk = self.member(node).disk.durable().clone();
         disk.write([hard_state].into_iter().collect());
@@ -42,8 +40,7 @@ impl<E: Engine> Workbench<E> {
         self.cluster.restart(node.0);
     }
 
-    /// A member takes a snapshot of all that it has applied, and keeps so many entries behind it. `false` if nothing is
-    /// applied.
+    /// Takes a snapshot at a member's applied index, and keeps the last `kept` entries that it covers. Returns false if nothing is applied.
     pub fn snapshot(&mut self, node: NodeId, kept: u64) -> bool {
         let any = self.member(node).applied > Index::ZERO;
         if any {
@@ -52,7 +49,7 @@ impl<E: Engine> Workbench<E> {
         any
     }
 
-    /// The newest snapshot of one member reaches another that needs it. `false` if the one does not want to send it.
+    /// Delivers the newest snapshot of `from` to `to`. Returns false if the engine of `from` has not requested that transfer.
     pub fn carry_snapshot(&mut self, from: NodeId, to: NodeId) -> bool {
         let needed = &mut self.cluster.member_mut(from.0).snapshots_needed;
         let before = needed.len();

@@ -1,7 +1,7 @@
-//! [`Workbench`]: the engines of [`protocol`](crate::protocol), where nothing happens by itself: its driver makes one [`Choice`] after another.
+//! [`Workbench`]: the bare engines of [`protocol`](crate::protocol), driven by one [`Choice`] at a time.
 //!
-//! There are three drivers: random choices ([`random`](Workbench::chance)), a search through all choices ([`search`]), and a script
-//! ([`transcript`](crate::transcript)). A list of choices is a run, and can be made again.
+//! The choices can be [random](Workbench::chance), exhaustive ([`search`]), or scripted ([`transcript`](crate::transcript)). A list of choices
+//! determines a run, and replays it.
 
 mod choice;
 mod disks;
@@ -20,11 +20,11 @@ use crate::protocol::{Cluster, EngineMember, Image, Packet};
 pub use choice::{Bounds, Choice};
 pub use search::{Found, Search, search};
 
-/// A cluster of engines.
+/// A cluster of bare engines that advances only by explicit choices.
 #[derive(Clone, Debug)]
 pub struct Workbench<E: Engine> {
     cluster: Cluster<E>,
-    /// Writes become durable as they are made.
+    /// Whether every write becomes durable immediately.
     pub sync_at_once: bool,
     proposals: u64,
     reads: u64,
@@ -32,12 +32,12 @@ pub struct Workbench<E: Engine> {
 }
 
 impl<E: Engine> Workbench<E> {
-    /// So many members, with empty disks.
+    /// Creates a cluster of `count` members with empty disks.
     pub fn new(count: u64, options: E::Options, seed: u64) -> Self {
         Self::with_limits(count, options, seed, LIMITS)
     }
 
-    /// The same, with this much on its way to a peer at most.
+    /// Creates a cluster of `count` members with empty disks and these flow control limits.
     pub fn with_limits(count: u64, options: E::Options, seed: u64, limits: FlowLimits) -> Self {
         let mut cluster = Cluster::with_options(Membership::default(), options, seed);
         cluster.founders = Membership::of_voters((1..=count).map(NodeId)).unwrap_or_default();
@@ -46,51 +46,51 @@ impl<E: Engine> Workbench<E> {
         Self { cluster, sync_at_once: false, proposals: 0, reads: 0, crashes: 0 }
     }
 
-    /// All members' numbers.
+    /// Returns the ids of all members.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.cluster.members.keys().copied().map(NodeId).collect()
     }
 
-    /// A member.
+    /// Returns a member.
     ///
     /// # Panics
-    /// If there is none of that number.
+    /// If there is no such member.
     pub fn member(&self, node: NodeId) -> &EngineMember<E> {
         self.cluster.member(node.0)
     }
 
-    /// What is on its way, oldest first.
+    /// Returns the packets in flight, oldest first.
     pub fn packets(&self) -> &[Packet<E::Message>] {
         &self.cluster.packets
     }
 
-    /// What was ever committed.
+    /// Returns all entries that any member has ever committed.
     pub const fn committed(&self) -> &BTreeMap<Index, Entry> {
         &self.cluster.committed
     }
 
-    /// How many invariants were evaluated.
+    /// Returns the number of invariants evaluated.
     pub const fn checks(&self) -> u64 {
         self.cluster.laws
     }
 
-    /// The leader of the highest generation, among the running members.
+    /// Returns the running leader with the highest round.
     pub fn leader(&self) -> Option<NodeId> {
         self.cluster.leader().map(NodeId)
     }
 
-    /// Lets so much time pass for all members, and gives those whose timers are due a tick.
+    /// Advances all clocks by `time`, and sends a tick to the members whose deadline has passed.
     pub fn pass(&mut self, time: Duration) {
         self.cluster.pass(time);
     }
 
-    /// Loses every packet of this kind.
+    /// Drops the packets in flight for which `which` is true.
     pub fn lose(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) {
         self.cluster.packets.retain(|packet| !which(packet));
     }
 
-    /// Delivers everything and completes every write until nothing is left to do, except for packets that `lost` selects; at most so many
-    /// packets.
+    /// Delivers packets and completes writes until none are left, or `packets_max` packets were delivered. Drops the packets for which
+    /// `lost(from, to)` is true.
     pub fn settle_without(&mut self, lost: impl Fn(NodeId, NodeId) -> bool, packets_max: usize) {
         for _ in 0..packets_max {
             for node in self.nodes() {
@@ -103,7 +103,7 @@ impl<E: Engine> Workbench<E> {
         }
     }
 
-    /// An entry with one command, as a client of that node makes it.
+    /// Returns a new entry of `node` with 1 command.
     fn entry(&mut self, node: NodeId, command: &[u8]) -> Entry {
         self.proposals += 1;
         let proposal =
@@ -114,12 +114,12 @@ impl<E: Engine> Workbench<E> {
         Entry::new(EntryKind::Commands, 1, proposal, LogTime::ZERO, body.freeze())
     }
 
-    /// A fingerprint of everything that determines what may happen next, without times and random numbers.
+    /// Returns a hash of the state that determines the possible futures. Times and random numbers are excluded.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.proposals, self.reads, self.crashes).hash(&mut hasher);
         self.cluster.members.values().for_each(|member| hash_member(member, &mut hasher));
-        // A network is a set: the order in which packets were sent does not matter.
+        // The packets form a set: the order in which they were sent does not matter.
         let mut packets: Vec<u64> = self.packets().iter().map(fingerprint_of).collect();
         packets.sort_unstable();
         packets.hash(&mut hasher);
@@ -141,7 +141,7 @@ fn hash_entry(entry: &Entry, hasher: &mut DefaultHasher) {
     (entry.index, entry.generation, entry.checksum, entry.proposal.sequence).hash(hasher);
 }
 
-/// Without time, and without what was answered already.
+/// Hashes a member's state, except for times and past responses.
 fn hash_member<E: Engine>(member: &EngineMember<E>, hasher: &mut DefaultHasher) {
     let (disk, durable) = (&member.disk, member.disk.durable_seq.0);
     (&member.engine, disk.durable().outline(), disk.view().outline(), member.applied).hash(hasher);
@@ -153,6 +153,6 @@ fn hash_member<E: Engine>(member: &EngineMember<E>, hasher: &mut DefaultHasher) 
     (member.snapshots_needed.iter().collect::<BTreeSet<_>>(), &member.fatal).hash(hasher);
 }
 
-/// How much may be on its way to a peer, unless something else is said.
+/// The default flow control limits.
 pub(crate) const LIMITS: FlowLimits =
     FlowLimits { inflight_frames_max: 4, inflight_bytes_max: 1 << 20, frame_bytes_max: 1 << 16 };

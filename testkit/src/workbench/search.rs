@@ -1,4 +1,4 @@
-//! [`search`]: every choice, breadth first, up to a bound. So it finds the shortest run that violates an invariant.
+//! [`search`]: a bounded breadth-first model checker. It finds a shortest run that violates an invariant.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,35 +7,35 @@ use consensus_api::Engine;
 
 use super::{Bounds, Choice, Workbench};
 
-/// How far a search goes.
+/// The limits of a [`search`].
 #[derive(Clone, Debug)]
 pub struct Search {
-    /// What may happen.
+    /// The choices that are allowed.
     pub bounds: Bounds,
-    /// So many choices one after the other.
+    /// Maximum number of choices in a run.
     pub depth_max: usize,
-    /// So many different states.
+    /// Number of distinct states at which the search stops.
     pub states_max: usize,
 }
 
-/// What a search found.
+/// The result of a [`search`].
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Different states seen.
+    /// Number of distinct states visited.
     pub states: usize,
-    /// All states this many choices away from the start were seen.
+    /// The depth up to which all states were visited.
     pub depth: usize,
-    /// There is nothing beyond: the bounds leave no further state.
+    /// Whether all states within the bounds were visited.
     pub exhausted: bool,
-    /// Invariants evaluated.
+    /// Number of invariants evaluated.
     pub checks: u64,
-    /// What did not hold, and the choices that lead there.
+    /// The message of a violated invariant, and the choices that lead to the violation.
     pub violation: Option<(String, Vec<Choice>)>,
 }
 
-/// Goes through all that may happen from here, breadth first.
+/// Explores all states that are reachable from `start`, breadth first.
 pub fn search<E: Engine>(start: &Workbench<E>, search: &Search) -> Found {
-    // How each state was reached: from which, and by what.
+    // For each state, its predecessor and the choice that led from there.
     let mut reached: HashMap<u64, Option<(u64, Choice)>> = HashMap::from([(start.fingerprint(), None)]);
     let mut level = vec![(start.fingerprint(), start.clone())];
     let mut found = Found { states: 1, depth: 0, exhausted: false, checks: 0, violation: None };
@@ -72,7 +72,7 @@ pub fn search<E: Engine>(start: &Workbench<E>, search: &Search) -> Found {
     found
 }
 
-/// The choices that led from the start to a state.
+/// Returns the choices that lead from the start to `state`.
 fn path(reached: &HashMap<u64, Option<(u64, Choice)>>, mut state: u64) -> Vec<Choice> {
     let mut choices = Vec::new();
     while let Some(Some((from, choice))) = reached.get(&state) {
@@ -90,7 +90,7 @@ fn message(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 impl<E: Engine> Workbench<E> {
-    /// Loses the oldest packets beyond so many.
+    /// Drops the oldest packets until at most `packets_max` are in flight.
     fn forget_beyond(&mut self, packets_max: usize) {
         let over = self.packets().len().saturating_sub(packets_max);
         self.cluster.packets.drain(..over);

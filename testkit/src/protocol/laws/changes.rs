@@ -1,4 +1,4 @@
-//! Changes of membership.
+//! Shared tests of membership changes.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use consensus_api::{Engine, Index, Membership, NodeId, Outcome, Refusal, StoreId
 use super::{Members, Subject};
 use crate::protocol::{timing, voters};
 
-/// Voters 1 ..= `count`, led by the first, once with each of the options.
+/// Returns clusters of the voters `1..=count`, with node 1 as the leader, one for each of the subject's options.
 fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
     S::options_for_changes().into_iter().map(move |options| {
         let mut cluster = Members::<S>::with_options(voters(1..=count), options, 1);
@@ -16,7 +16,7 @@ fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
     })
 }
 
-/// A member gets another disk. What its leader knows of it concerns the former one.
+/// Checks that the leader resets a member's match index when the membership records another disk for that member.
 pub fn nothing_known_of_a_member_holds_on_another_disk<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
@@ -31,7 +31,7 @@ pub fn nothing_known_of_a_member_holds_on_another_disk<S: Subject>() {
     assert_eq!(cluster.progress(1, 3).matched, Index::ZERO);
 }
 
-/// Ongaro's thesis, section 4.2.1: a new voter that cannot catch up delays no commit; in the end the change is undone on all members.
+/// Checks that a new voter that cannot catch up delays no commit, and that the change is undone on all members (Raft thesis, section 4.2.1).
 pub fn a_newcomer_that_never_catches_up_does_not_become_a_voter<S: Subject>() {
     let long = Duration::from_secs(3);
     for mut cluster in led::<S>(1).chain(led::<S>(3)) {
@@ -58,10 +58,10 @@ pub fn a_newcomer_that_never_catches_up_does_not_become_a_voter<S: Subject>() {
     }
 }
 
-/// Ongaro's thesis, section 4.2.2: an operator may shut a removed leader down as soon as the change is answered, and no member waits for a
-/// timeout.
+/// Checks that the removal of the leader completes only after another member has started an election. An operator may then shut the
+/// removed leader down immediately, and no member waits for a timeout (Raft thesis, section 4.2.2).
 pub fn a_leader_is_removed_only_once_another_stands_for_election<S: Subject>() {
-    // If logs have holes, the new voters report their durable chosen prefix in answers to heartbeats.
+    // With holes, the new voters report their durable chosen prefix in heartbeat responses, so time must pass.
     let between_turns = Duration::from_millis(if S::Engine::CAPABILITIES.holes { 5 } else { 0 });
     for mut cluster in led::<S>(3) {
         cluster.write(1);
@@ -73,7 +73,7 @@ pub fn a_leader_is_removed_only_once_another_stands_for_election<S: Subject>() {
     }
 }
 
-/// What is refused, and why.
+/// Checks that each invalid membership change is refused with its own reason.
 pub fn what_cannot_be_changed_is_refused_in_its_own_words<S: Subject>() {
     let refusal = |cluster: &mut Members<S>, id, membership| {
         let change = cluster.change_to(id, membership);

@@ -1,11 +1,11 @@
-//! Elections of a leader.
+//! Shared tests of leader election.
 
 use std::time::Duration;
 
 use super::{Members, Subject};
 use crate::protocol::timing;
 
-/// After a start of the whole cluster there is no leader to wait for.
+/// Checks that a cluster elects a leader within one heartbeat interval after all members start, because there is no leader to wait for.
 pub fn a_cluster_that_starts_elects_a_leader_within_a_heartbeat<S: Subject>() {
     let mut cluster = Members::<S>::new(3);
     for round in 1..=2 {
@@ -15,7 +15,7 @@ pub fn a_cluster_that_starts_elects_a_leader_within_a_heartbeat<S: Subject>() {
     }
 }
 
-/// hashicorp/raft#503, #683: heartbeats alone do not make a leader. A disk that hangs makes no vote durable, and no entry.
+/// Checks that a leader whose disk hangs is replaced, although it still sends heartbeats (hashicorp/raft#503, #683).
 pub fn a_leader_whose_disk_hangs_is_succeeded<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.hung.insert(1);
@@ -28,7 +28,7 @@ pub fn a_leader_whose_disk_hangs_is_succeeded<S: Subject>() {
     assert_eq!(cluster.round(leader), round, "and does not disturb its successor");
 }
 
-/// A live leader has not reached them yet. They must not take it for gone, though they are a majority.
+/// Checks that a restarted majority does not depose a live leader whose heartbeats have not reached it yet.
 pub fn members_that_restart_together_leave_the_leader_in_office<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
@@ -39,7 +39,7 @@ pub fn members_that_restart_together_leave_the_leader_in_office<S: Subject>() {
     assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), round));
 }
 
-/// After a start of the whole cluster, no member waits for an election timeout.
+/// Checks that no member waits for an election timeout after all members restart.
 pub fn members_that_all_start_elect_a_leader_at_once<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     (1..=3).for_each(|id| cluster.restart(id));

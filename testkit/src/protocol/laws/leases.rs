@@ -1,4 +1,4 @@
-//! Reads from a lease: at once, and never outdated.
+//! Shared tests of lease reads, which are served locally and are never stale.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use consensus_api::{Refusal, Role};
 use super::{Members, Subject};
 use crate::protocol::{Cluster, timing, voters};
 
-/// Three voters with leases for clocks that drift by a tenth, led by node 1, which has just got answers from all.
+/// Returns 3 voters with leases for a clock drift of 10 %. Node 1 is the leader, and has just received heartbeat responses from all.
 fn leased<S: Subject>() -> Members<S> {
     let mut cluster = Cluster::with_options(voters(1..=3), S::with_leases(100_000), 1);
     cluster.elect(1);
@@ -16,7 +16,7 @@ fn leased<S: Subject>() -> Members<S> {
     cluster
 }
 
-/// By the leader; all others refuse.
+/// Checks that the leader serves a lease read without sending a message, and that a follower refuses it.
 pub fn a_lease_answers_at_once_and_without_a_message<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.write(1);
@@ -25,7 +25,7 @@ pub fn a_lease_answers_at_once_and_without_a_message<S: Subject>() {
     assert_eq!(cluster.lease_read(2, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// Ongaro's thesis, section 6.4.1: it runs from when the heartbeats left, shortened by the bound on drift; answers renew it.
+/// Checks that a lease starts when the heartbeats are sent, is shortened by the drift bound, and is renewed by responses (Raft thesis, section 6.4.1).
 pub fn a_lease_ends_an_election_timeout_less_drift_after_its_round_began<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.advance(1, timing().election_timeout_min * 899 / 1000);
@@ -38,7 +38,7 @@ pub fn a_lease_ends_an_election_timeout_less_drift_after_its_round_began<S: Subj
     assert_eq!(cluster.lease_read(1, 3), Some(Ok(1)), "heartbeats renew it");
 }
 
-/// tikv#964, jraft#24: a late answer does not renew the lease, which runs from when the heartbeat was sent.
+/// Checks that a late heartbeat response does not extend the lease, which starts when the heartbeat is sent (tikv#964, jraft#24).
 pub fn a_late_answer_does_not_prolong_a_lease<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.fire(1);
@@ -49,7 +49,7 @@ pub fn a_late_answer_does_not_prolong_a_lease<S: Subject>() {
     assert_eq!(cluster.lease_read(1, 1), None);
 }
 
-/// tikv#964: a leader that was paused for twice its lease, and replaced meanwhile, answers no read from it.
+/// Checks that a leader that was paused beyond its lease, and replaced meanwhile, serves no lease read (tikv#964).
 pub fn a_paused_leader_finds_its_lease_ended<S: Subject>() {
     let mut cluster = leased::<S>();
     (1..=3).for_each(|id| cluster.advance(id, 2 * timing().election_timeout_max));

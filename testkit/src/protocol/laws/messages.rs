@@ -1,28 +1,27 @@
-//! The encoding of messages: compared byte by byte, and with arbitrary damage.
+//! Shared tests of message encoding: golden bytes, and corrupted input.
 
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{Message, MessageError, PROTOCOL_VERSION};
 
-/// The bytes of a message.
+/// Returns the encoding of a message.
 pub fn encode(message: &impl Message) -> Bytes {
     let mut out = BytesMut::new();
     message.encode(&mut out);
     out.freeze()
 }
 
-/// One message of each kind has these bytes, in protocol version 1: the kind, what it is about, and the fields in their
-/// order, little-endian.
+/// Asserts that `messages`, one of each kind, encode to the hexadecimal `golden` bytes of protocol version 1. An encoding consists of the
+/// kind, the subject of the message, and the fields in order, little-endian.
 ///
-/// When this fails, nodes of the old build and the new one no longer understand each other: raise `PROTOCOL_VERSION`, and
-/// put the new bytes beside the old ones.
+/// A failure means that old and new builds can no longer communicate. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
 pub fn are_held<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str]) {
     assert_eq!(PROTOCOL_VERSION, 1, "these bytes are those of version 1");
     let bytes: Vec<_> = messages.iter().map(|message| format!("{:x}", encode(message))).collect();
     let golden: Vec<String> = golden.iter().map(|bytes| bytes.split_whitespace().collect()).collect();
     assert_eq!(bytes, golden);
-    // None is missing: whatever kind the decoder knows is among them.
+    // Every kind that the decoder knows must have golden bytes.
     for kind in 0..=u8::MAX {
         let noise = Bytes::from([&[kind][..], &[0; 100]].concat());
         let is_known = M::decode(noise) != Err(MessageError("its kind is unknown"));
@@ -30,8 +29,8 @@ pub fn are_held<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str])
     }
 }
 
-/// Messages decode to what was encoded. A truncated message is refused, and so is one with bytes after it. If a byte is
-/// changed, the result is refused, or is another message that encodes to the same bytes.
+/// Asserts that each message round-trips, and that truncated input and trailing bytes are rejected. Input with 1 changed byte must be
+/// rejected, or decode to a message that encodes to the same input.
 pub fn are_told_from_others<M: Message + PartialEq + Debug>(messages: &[M]) {
     for message in messages {
         let bytes = encode(message);

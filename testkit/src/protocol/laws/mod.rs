@@ -1,5 +1,5 @@
-//! What holds for every engine with a leader: each function is a test, and [`laws_of_leaders`](crate::laws_of_leaders) mounts
-//! them all. Beside them [`messages`], for messages of any kind, and [`schedules`], for any engine.
+//! Tests that all engines share. Most need an engine with a leader: each of these functions is a test, and
+//! [`leader_tests`](crate::leader_tests) declares them all. [`messages`] works with any message type, and [`schedules`] with any engine.
 
 pub mod changes;
 pub mod elections;
@@ -14,47 +14,47 @@ use consensus_api::Engine;
 
 use super::{Cluster, Packet};
 
-/// What the laws need to know about an engine with a leader.
+/// The description of an engine with a leader that the shared tests need.
 pub trait Subject {
-    /// The engine.
+    /// The engine under test.
     type Engine: Engine;
 
-    /// Its options, with leases for clocks that drift apart by at most so many parts in a million.
+    /// Returns options that enable leases, for clocks that drift apart by at most `drift_ppm_max` parts per million.
     fn with_leases(drift_ppm_max: u32) -> <Self::Engine as Engine>::Options;
 
-    /// Options that affect changes of membership: the tests of these run with each of them.
+    /// Returns the variants of options that affect membership changes. The tests of membership changes run with each variant.
     fn options_for_changes() -> Vec<<Self::Engine as Engine>::Options> {
         vec![<Self::Engine as Engine>::Options::default()]
     }
 
-    /// What a message is for.
+    /// Classifies a message.
     fn kind(message: &<Self::Engine as Engine>::Message) -> Kind;
 }
 
-/// What a message between a leader and another member is for.
+/// The purpose of a message between a leader and another member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// Brings entries.
+    /// Replicates entries.
     Entries,
-    /// Shows that the leader is active.
+    /// A leader's heartbeat.
     Heartbeat,
-    /// Answers a heartbeat.
+    /// The response to a heartbeat.
     Heard,
-    /// Transfers leadership to the receiver.
+    /// Asks the receiver to start an election, for a leadership transfer (Raft's `TimeoutNow`).
     TakeOver,
-    /// Anything else.
+    /// Any other message.
     Other,
 }
 
-/// Members that run the engine of a subject.
+/// A cluster of the subject's engine.
 type Members<S> = Cluster<<S as Subject>::Engine>;
 
-/// Whether a packet is of this kind.
+/// Returns a filter for packets of this kind.
 fn is<S: Subject>(kind: Kind) -> impl Fn(&Packet<<S::Engine as Engine>::Message>) -> bool {
     move |packet| S::kind(&packet.message) == kind
 }
 
-/// Mounts every test that engines with a leader have in common, for one [`Subject`](crate::protocol::laws::Subject).
+/// Declares a `#[test]` for every shared test of engines with a leader, for one [`Subject`](crate::protocol::properties::Subject).
 #[macro_export]
 macro_rules! laws_of_leaders {
     ($subject:ty) => {

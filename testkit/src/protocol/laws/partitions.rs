@@ -1,13 +1,13 @@
-//! Partial connectivity: two of the three cases of Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2), on three members
-//! and five. The third depends on the engine, and the table in its crate's docs lists what is asserted.
+//! Shared tests of partial connectivity, with 3 and with 5 members: 2 of the 3 scenarios in Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2).
+//! The third scenario depends on the engine. A table in each engine crate's documentation lists the assertions.
 
 use consensus_api::{Engine, Role};
 
 use super::{Members, Subject};
 use crate::protocol::{Links, one_timeout, timing, two_timeouts};
 
-/// Quorum loss: the leader and all others reach only one hub. Of three, the leader and the hub are a quorum. Of five,
-/// only the hub reaches one; and it follows its leader until that one notices that it has none.
+/// Checks the quorum-loss scenario, in which all members reach only one hub. With 3 members, the leader and the hub are a quorum. With 5,
+/// only the hub reaches a quorum, and it is elected once the old leader has stepped down.
 pub fn the_hub_comes_to_lead_when_everyone_reaches_only_it<S: Subject>() {
     for count in [3, 5] {
         for mut cluster in Members::<S>::many(count) {
@@ -24,8 +24,8 @@ pub fn the_hub_comes_to_lead_when_everyone_reaches_only_it<S: Subject>() {
     }
 }
 
-/// Chained: each reaches its neighbours only, and the leader is at an end. Of three, it has a quorum with its
-/// neighbour. Of five, it has none; and of those that have one, only node 4 has neighbours without a leader.
+/// Checks the chained scenario, in which each member reaches only its neighbours, and the leader is at one end. With 3 members, the leader
+/// and its neighbour are a quorum. With 5, node 4 is elected: it is the only member with a quorum whose neighbours have no leader.
 pub fn in_a_chain_somebody_leads_and_leadership_does_not_bounce<S: Subject>() {
     for count in [3, 5] {
         for mut cluster in Members::<S>::many(count) {
@@ -37,7 +37,7 @@ pub fn in_a_chain_somebody_leads_and_leadership_does_not_bounce<S: Subject>() {
             let soon = took <= timing().heartbeat;
             assert!(if count == 3 { soon } else { one_timeout().contains(&took) }, "{took:?}");
             cluster.assert_stays(&chain, leader);
-            // If logs have no holes, only a leader sends entries: a member that does not reach it lags.
+            // Without holes, only the leader sends entries, so a member that does not reach the leader lags.
             let far = cluster.ids().into_iter().filter(|id| leader.abs_diff(*id) > 1);
             let lags = |id| cluster.commit(id) < cluster.commit(leader);
             assert!(S::Engine::CAPABILITIES.holes || far.into_iter().all(lags));

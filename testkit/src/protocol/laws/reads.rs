@@ -1,11 +1,11 @@
-//! Reads that never return an outdated state.
+//! Shared tests of linearizable reads.
 
 use consensus_api::{Refusal, Role};
 
 use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;
 
-/// By the leader; all others refuse.
+/// Checks that the leader serves a read only after a quorum has responded to a heartbeat sent after the read began. A follower refuses the read.
 pub fn a_read_is_answered_once_a_quorum_has_answered_after_it_began<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
@@ -21,7 +21,7 @@ pub fn a_read_is_answered_once_a_quorum_has_answered_after_it_began<S: Subject>(
     assert_eq!(cluster.answer(2, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// Leases are an option.
+/// Checks that a lease read falls back to a quorum read if leases are disabled.
 pub fn without_a_lease_a_lease_read_is_a_read<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     assert_eq!(cluster.lease_read(1, 1), None, "a quorum has yet to confirm");
@@ -30,7 +30,7 @@ pub fn without_a_lease_a_lease_read_is_a_read<S: Subject>() {
     assert_eq!(cluster.lease_read(2, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// One round of messages confirms every read that has gathered before it.
+/// Checks that one heartbeat round confirms all reads that queued before the round began.
 pub fn reads_share_rounds<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     (1..=50).for_each(|read| cluster.read(1, read));
@@ -45,8 +45,8 @@ pub fn reads_share_rounds<S: Subject>() {
     assert!(cluster.packets.is_empty());
 }
 
-/// etcd#7331, tsoracle #209, #224; Ongaro's thesis, section 6.4: a new leader does not know how far the log
-/// is committed before its own first entry is. So a read waits for that entry.
+/// Checks that a read on a new leader waits until the leader's first entry is committed. Until then the leader does not know the commit
+/// index (etcd#7331; tsoracle #209, #224; Raft thesis, section 6.4).
 pub fn a_new_leader_answers_reads_once_its_first_entry_is_committed<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
@@ -66,7 +66,7 @@ pub fn a_new_leader_answers_reads_once_its_first_entry_is_committed<S: Subject>(
     assert_eq!(cluster.answer(2, 1), Some(Ok(3)));
 }
 
-/// omnipaxos before 0.2.4: a leader that was cut off answered from what it had.
+/// Checks that a partitioned leader serves no read from its local state (a bug in omnipaxos before 0.2.4).
 pub fn a_leader_that_was_cut_off_answers_nothing<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);

@@ -1,5 +1,5 @@
-//! Many random schedules: loss, repetition, reordering, partitions, crashes, slow disks, slow readers, snapshots, changes of
-//! members and of leaders. Every law is checked after every step; then everything heals, and must converge.
+//! Randomized tests of an engine, with loss, duplication, reordering, partitions, crashes, slow disks, slow reads, snapshots, membership
+//! changes and leadership transfers. All invariants are checked after every step. At the end the faults stop, and the logs must converge.
 
 mod moves;
 
@@ -17,29 +17,29 @@ use crate::protocol::{Cluster, timing};
 const SEEDS: Range<u64> = 0..160;
 const MOVES: u32 = 4000;
 
-/// How often something goes wrong, in a hundred times that it may.
+/// The probabilities of faults, in percent.
 #[derive(Clone, Copy, Debug)]
 pub struct Odds {
-    /// A member crashes.
+    /// Probability that a chosen member crashes.
     pub crash: u64,
-    /// It does not start again at once.
+    /// Probability that a crashed member does not restart immediately.
     pub stay_down: u64,
-    /// The network is split into two sides.
+    /// Probability that a change of the network partitions it into 2 sides.
     pub split: u64,
-    /// Links are cut at random, each one way.
+    /// Probability that a change of the network that is no partition cuts random one-way links.
     pub cut: u64,
 }
 
 /// The parameters of a schedule.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Identifies the schedule.
+    /// The seed of the schedule.
     pub seed: u64,
-    /// How many voters there are, if they stay the same.
+    /// Number of voters, or `None` if further nodes wait to be added.
     pub voters: Option<u64>,
-    /// Reads may be answered from leases; then all clocks run at the same speed.
+    /// Whether reads are lease reads. All clocks then run at the same rate.
     pub leases: bool,
-    /// How often something goes wrong.
+    /// The probabilities of faults.
     pub odds: Odds,
 }
 
@@ -48,25 +48,24 @@ struct Schedule<E: Engine> {
     cluster: Cluster<E>,
     plan: Plan,
     random: Random,
-    /// Links that carry nothing.
+    /// The cut links, as sender and receiver.
     cut: BTreeSet<(u64, u64)>,
-    /// How often, in a thousand, a packet is lost.
+    /// Packet loss, in parts per thousand.
     loss: u64,
     reads: u64,
-    /// What was committed anywhere when a read began.
+    /// For each open read, by member and read id: the highest commit index in the cluster when the read began.
     floors: BTreeMap<(u64, u64), Index>,
-    /// What was accepted, and under which generation.
+    /// The accepted proposals, each with the generation that accepted it.
     accepted: BTreeMap<ProposalId, Generation>,
     refused: BTreeSet<ProposalId>,
-    /// Accepted by a member that has crashed since, or has installed a snapshot: without a leader the outcome is
-    /// unknown.
+    /// Proposals of a leaderless engine whose member has since crashed or installed a snapshot. Their outcome is unknown.
     forgotten: BTreeSet<ProposalId>,
-    /// Changes of membership and transfers, and whether they have ended.
+    /// The membership changes and leadership transfers, and whether each has ended.
     admin_requests: BTreeMap<ProposalId, bool>,
     seen: Seen,
 }
 
-/// What happened in all schedules together.
+/// Counters of the events in one schedule or in all schedules.
 #[derive(Default, Debug)]
 struct Seen {
     laws: u64,
@@ -86,7 +85,7 @@ impl<E: Engine> Schedule<E> {
         let voters = [1, 2, 3, 3, 4, 5, 5][seed as usize % 7];
         let last = voters + seed / 7 % 2;
         let initial_members = Membership::new((1..=voters).map(NodeId), [], (voters + 1..=last).map(NodeId));
-        // In two of three schedules others wait to be added.
+        // In 2 of 3 schedules, further nodes wait to be added.
         let joining = if E::CAPABILITIES.membership_change { seed % 3 } else { 0 };
         let leases = E::CAPABILITIES.leader && seed % 4 == 1;
         let plan = Plan { seed, voters: Some(voters).filter(|_| joining == 0), leases, odds };
@@ -114,7 +113,7 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// Collects the members' answers, to be checked later.
+    /// Collects the members' outcomes for `check_outcomes`, and checks the responses to reads.
     fn collect(&mut self) {
         let seed = self.plan.seed;
         for (id, member) in &mut self.cluster.members {
@@ -140,7 +139,7 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// The faults stop: a leader must be elected, and all logs must converge.
+    /// Stops the faults, and checks that a leader is elected and all logs converge.
     fn heal(&mut self) {
         self.cut.clear();
         for id in self.cluster.ids() {
@@ -173,7 +172,7 @@ impl<E: Engine> Schedule<E> {
         assert!(self.has_converged(), "seed {}: the logs do not converge: {standings:?}", self.plan.seed);
     }
 
-    /// The leader; without leaders, any member.
+    /// Returns the leader, or node 1 for a leaderless engine.
     fn leader(&self) -> Option<u64> {
         if E::CAPABILITIES.leader { self.cluster.leader() } else { Some(1) }
     }
@@ -188,14 +187,14 @@ impl<E: Engine> Schedule<E> {
         !membership.is_joint()
             && standings.all(|standing| {
                 let follows = !E::CAPABILITIES.leader || standing.leader == leading.leader;
-                // If logs have holes, values that no member reported may remain above the last slot.
+                // With holes, values that no member reported may remain above the last slot.
                 let ends_alike = E::CAPABILITIES.holes || standing.last == leading.last;
                 let agrees = (standing.commit, standing.generation) == (leading.last, leading.generation);
                 follows && ends_alike && agrees
             })
     }
 
-    /// Every request has ended, in one way only.
+    /// Checks that every request has ended, with exactly one outcome.
     fn check_outcomes(&self) {
         let (seed, committed) = (self.plan.seed, &self.cluster.committed);
         let members = || self.cluster.members.values();
@@ -222,7 +221,7 @@ impl<E: Engine> Schedule<E> {
     }
 }
 
-/// Those that `QUORATE_SEEDS` names, if it is set: `1000..2000` is a longer campaign, `7..8` one seed again.
+/// Returns the range in `QUORATE_SEEDS`, such as `1000..2000` or `7..8`, or `usual` if the variable is not set.
 fn seeds_or(usual: Range<u64>) -> Range<u64> {
     let Ok(range) = std::env::var("QUORATE_SEEDS") else { return usual };
     let (from, to) = range.split_once("..").expect("a range of seeds, such as 7..8");
@@ -234,7 +233,7 @@ fn is_joint(entry: &Entry) -> bool {
         && Membership::decode(&entry.body).is_ok_and(|membership| membership.is_joint())
 }
 
-/// Runs all schedules, with the options that `draw` returns.
+/// Runs all random schedules, and panics if a check fails. `draw` returns the engine options for each schedule.
 pub fn keep_every_law<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Options) {
     let mut total = Seen::default();
     for seed in seeds_or(SEEDS) {

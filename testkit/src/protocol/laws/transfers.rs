@@ -1,4 +1,4 @@
-//! Leadership transfer.
+//! Shared tests of leadership transfer.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use consensus_api::{Engine, NodeId, Outcome, Refusal, Role};
 use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;
 
-/// dragonboat 1c7ebd3, etcd 36d7d43; Ongaro's thesis, section 3.10: the target needs no pre-vote, voters do not refuse it for the sake of
-/// their leader, and no timeout has to pass.
+/// Checks that a transfer takes one election and no timeout: the target skips pre-vote, and voters grant their votes although they have
+/// a leader (dragonboat 1c7ebd3; etcd 36d7d43; Raft thesis, section 3.10).
 pub fn leadership_moves_in_one_election_and_no_time<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
@@ -19,7 +19,7 @@ pub fn leadership_moves_in_one_election_and_no_time<S: Subject>() {
     assert_eq!(cluster.engine(2).standing().leader, Some(NodeId(3)));
 }
 
-/// hashicorp/raft#493, #581: during a transfer the leader takes no proposals; if the target does not take over, it continues.
+/// Checks that the leader refuses proposals during a transfer, and resumes if the target does not take over (hashicorp/raft#493, #581).
 pub fn a_transfer_that_fails_ends_within_an_election_timeout<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.crash(3);
@@ -35,7 +35,7 @@ pub fn a_transfer_that_fails_ends_within_an_election_timeout<S: Subject>() {
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, cluster.last(1)));
 }
 
-/// hashicorp/raft#487, RATIS-1796: a hundred transfers with writes in between; every write has one outcome.
+/// Checks that 100 transfers with writes in between lose no accepted write (hashicorp/raft#487, RATIS-1796).
 pub fn a_hundred_transfers_under_load_lose_nothing<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let mut accepted = Vec::new();
@@ -56,7 +56,7 @@ pub fn a_hundred_transfers_under_load_lose_nothing<S: Subject>() {
     }
 }
 
-/// By a follower, to a node that is no member, or while another transfer is under way.
+/// Checks that a transfer is refused with its own reason on a follower, to a non-member, and during another transfer.
 pub fn what_cannot_be_handed_over_is_refused_in_its_own_words<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let refused = cluster.transfer(2, None);
@@ -72,7 +72,7 @@ pub fn what_cannot_be_handed_over_is_refused_in_its_own_words<S: Subject>() {
     assert!(cluster.is_completed(1, first));
 }
 
-/// It has no vote.
+/// Checks that a transfer to a learner is refused.
 pub fn leadership_is_not_handed_to_a_learner<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.join(4);
@@ -82,7 +82,7 @@ pub fn leadership_is_not_handed_to_a_learner<S: Subject>() {
     assert!(cluster.refusal(1, refused).contains("only a voter can lead"));
 }
 
-/// What was committed reaches the successor before the request to take over does.
+/// Checks that the target receives all committed entries before the request to take over.
 pub fn the_successor_is_brought_up_to_date_first<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write_without(1, 20, &[3]);
@@ -93,7 +93,7 @@ pub fn the_successor_is_brought_up_to_date_first<S: Subject>() {
     assert!(cluster.is_completed(1, transfer));
 }
 
-/// With the next heartbeat.
+/// Checks that a lost request to take over is resent with the next heartbeat.
 pub fn a_request_to_take_over_that_is_lost_is_repeated<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let transfer = cluster.transfer(1, Some(2));
@@ -104,7 +104,7 @@ pub fn a_request_to_take_over_that_is_lost_is_repeated<S: Subject>() {
     assert!(cluster.is_completed(1, transfer));
 }
 
-/// A voter that answered lately, and has the most entries.
+/// Checks that a transfer without a target chooses a recently active voter with the longest log.
 pub fn the_best_placed_voter_takes_over_when_none_is_named<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write_without(1, 5, &[2]);

@@ -1,4 +1,4 @@
-//! What may happen next in a schedule.
+//! The random actions of a [`Schedule`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use consensus_api::{Engine, Event, Index, NodeId};
 use super::Schedule;
 use crate::protocol::{Packet, timing};
 
-/// More than so many are not on their way.
+/// Maximum number of packets in flight. Random packets are dropped beyond it.
 const PACKETS_MAX: usize = 60;
 
 impl<E: Engine> Schedule<E> {
@@ -21,13 +21,13 @@ impl<E: Engine> Schedule<E> {
         self.cluster.is_up(id).then_some(id)
     }
 
-    /// Mostly a leader, so that something gets done.
+    /// Draws the receiver of a request. It is usually the leader, so that the cluster makes progress.
     fn anyone_to_ask(&mut self) -> Option<u64> {
         let any = self.any_up();
         if self.random.one_in(4) { any } else { self.cluster.leader().or(any) }
     }
 
-    /// True so often in a hundred times.
+    /// Returns true with a probability of `percent` percent.
     fn happens(&mut self, percent: u64) -> bool {
         self.random.below(100) < percent
     }
@@ -80,7 +80,7 @@ impl<E: Engine> Schedule<E> {
         if count == 0 {
             return;
         }
-        // Mostly the oldest, sometimes any; sometimes it comes again.
+        // Usually delivers the oldest packet, sometimes a random packet, and sometimes keeps a duplicate.
         let at = if self.random.one_in(3) { self.random.below(count) } else { 0 } as usize;
         let again = self.random.one_in(20) && count < PACKETS_MAX as u64;
         let packet = if again { self.cluster.packets[at].clone() } else { self.cluster.packets.remove(at) };
@@ -107,17 +107,17 @@ impl<E: Engine> Schedule<E> {
     }
 
     fn pass_time(&mut self) {
-        // In every other schedule whole election timeouts pass at a time.
+        // In every other schedule, whole election timeouts can pass at once.
         let millis = self.random.below(600 + self.plan.seed % 2 * 2000);
         for id in self.cluster.ids() {
             self.tick(id, Duration::from_millis(millis));
         }
     }
 
-    /// No message arrives for long, and several members start elections at the same time.
+    /// Lets the election timeout pass without messages, so that several members start elections at the same time.
     fn unrest(&mut self) {
         if self.plan.seed.is_multiple_of(3) {
-            return; // a quieter schedule
+            return; // 1 in 3 schedules has no such elections
         }
         for id in self.cluster.ids() {
             self.cluster.advance(id, timing().election_timeout_max);
@@ -127,7 +127,7 @@ impl<E: Engine> Schedule<E> {
                 self.tick(id, Duration::ZERO);
             }
         }
-        // Votes are cast while older writes are still under way, and a crash may take them.
+        // Votes are cast while older writes are still in flight, and a crash may lose these writes.
         for _ in 0..self.random.below(60) {
             self.deliver_something();
         }
@@ -138,7 +138,7 @@ impl<E: Engine> Schedule<E> {
     }
 
     fn crash(&mut self, id: u64) {
-        self.collect(); // its answers from before the crash stay valid
+        self.collect(); // outcomes from before the crash stay valid
         self.forget(id);
         self.seen.crashes += u64::from(self.cluster.is_up(id));
         self.cluster.crash(id);
@@ -148,7 +148,7 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// An engine without leaders finishes its member's proposals, unless that member loses them.
+    /// Marks the member's accepted proposals as unknown. A leaderless engine completes them only while their member remembers them.
     fn forget(&mut self, id: u64) {
         let theirs = self.accepted.keys().filter(|proposal| proposal.node == NodeId(id));
         self.forgotten.extend(theirs.filter(|_| !E::CAPABILITIES.leader));
@@ -166,12 +166,12 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// The highest commit index that any member knows, or knew before a crash.
+    /// Returns the highest commit index that any member has ever had.
     pub(super) fn highest_commit(&self) -> Index {
         self.cluster.committed.keys().next_back().copied().unwrap_or_default()
     }
 
-    /// The network is whole again; or split into two sides; or links are cut at random, each one way.
+    /// Heals the network, and then possibly partitions it into 2 sides or cuts random one-way links.
     fn cut_links(&mut self) {
         self.cut.clear();
         let ids = self.cluster.ids();
@@ -221,7 +221,7 @@ impl<E: Engine> Schedule<E> {
         }
     }
 
-    /// Requests a random membership, of a member that may lead.
+    /// Requests a change to a random membership, usually on the leader.
     fn change_membership(&mut self) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
         for id in self.cluster.ids() {
