@@ -1,7 +1,7 @@
 //! Test tools for quorate, and for programs that are built on it.
 //!
 //! * [`simulator`]: a deterministic simulation of one cluster of real replicas, in one thread and in virtual time, with faults of the network,
-//! the disks and the clocks. A seed determines the whole run. A [`Workload`](simulator::Workload) runs your own state machine in it.
+//!   the disks and the clocks. A seed determines the whole run. A [`Workload`](simulator::Workload) runs your own state machine in it.
 //! * [`hosts`]: a deterministic simulation of processes with many groups on one disk. It runs the real host, and your own async code.
 //! * [`groups`]: clients, an operator and checkers for [`hosts`].
 //! * [`incarnations`]: a scenario on [`hosts`] that deletes a group and bootstraps it again, with old logs, backups and surviving clients.
@@ -29,6 +29,7 @@
 
 pub mod checkers;
 mod cluster;
+mod compat;
 pub mod conformance;
 pub mod groups;
 pub mod hosts;

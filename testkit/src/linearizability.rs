@@ -93,11 +93,11 @@ impl fmt::Display for NotLinearizable {
 #[derive(Clone, Copy, Debug)]
 struct Zone {
     value: Option<u64>,
-    first_over: u64,
-    last_begun: u64,
+    earliest_response: u64,
+    latest_invocation: u64,
     /// Invocation time of the write.
     written: Option<u64>,
-    earliest_read_over: u64,
+    earliest_read_response: u64,
 }
 
 /// Checks that these calls to one register are linearizable.
@@ -107,19 +107,19 @@ struct Zone {
 pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
     let zones = zones(calls)?;
     // Forward zones: the register must hold the value from the earliest response to the latest invocation, so they must not overlap.
-    let (mut held, fleeting): (Vec<Zone>, Vec<Zone>) =
-        zones.into_values().partition(|zone| zone.first_over < zone.last_begun);
-    held.sort_unstable_by_key(|zone| zone.first_over);
-    for pair in held.windows(2) {
-        if pair[1].first_over < pair[0].last_begun {
+    let (mut forward, backward): (Vec<Zone>, Vec<Zone>) =
+        zones.into_values().partition(|zone| zone.earliest_response < zone.latest_invocation);
+    forward.sort_unstable_by_key(|zone| zone.earliest_response);
+    for pair in forward.windows(2) {
+        if pair[1].earliest_response < pair[0].latest_invocation {
             return Err(NotLinearizable::BothFirst { one: pair[0].value, other: pair[1].value });
         }
     }
     // Backward zones: the register must hold the value at some instant in the zone, so no forward zone may contain the zone.
-    for zone in fleeting {
-        let before = held.partition_point(|other| other.first_over < zone.last_begun);
-        let Some(other) = before.checked_sub(1).map(|at| held[at]) else { continue };
-        if zone.first_over < other.last_begun {
+    for zone in backward {
+        let before = forward.partition_point(|other| other.earliest_response < zone.latest_invocation);
+        let Some(other) = before.checked_sub(1).map(|at| forward[at]) else { continue };
+        if zone.earliest_response < other.latest_invocation {
             return Err(NotLinearizable::BothFirst { one: other.value, other: zone.value });
         }
     }
@@ -129,31 +129,31 @@ pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
 fn zones(calls: &[Call]) -> Result<BTreeMap<Option<u64>, Zone>, NotLinearizable> {
     let empty = |value| Zone {
         value,
-        first_over: u64::MAX,
-        last_begun: 0,
+        earliest_response: u64::MAX,
+        latest_invocation: 0,
         written: None,
-        earliest_read_over: u64::MAX,
+        earliest_read_response: u64::MAX,
     };
     let mut zones = BTreeMap::new();
     for call in calls {
         let value = call.value();
         let zone = zones.entry(value).or_insert_with(|| empty(value));
         let (begun, over) = call.span();
-        zone.first_over = zone.first_over.min(over);
-        zone.last_begun = zone.last_begun.max(begun);
+        zone.earliest_response = zone.earliest_response.min(over);
+        zone.latest_invocation = zone.latest_invocation.max(begun);
         match call.action {
             Action::Write(value) if zone.written.is_some() => {
                 return Err(NotLinearizable::WrittenTwice { value });
             }
             Action::Write(_) => zone.written = Some(begun),
-            Action::Read(_) => zone.earliest_read_over = zone.earliest_read_over.min(over),
+            Action::Read(_) => zone.earliest_read_response = zone.earliest_read_response.min(over),
         }
     }
     // The initial value `None` is written at time 0, before all calls.
     if let Some(zone) = zones.get_mut(&None) {
-        (zone.first_over, zone.written) = (0, Some(0));
+        (zone.earliest_response, zone.written) = (0, Some(0));
     }
-    let unwritten = |zone: &&Zone| zone.written.is_none_or(|written| zone.earliest_read_over < written);
+    let unwritten = |zone: &&Zone| zone.written.is_none_or(|written| zone.earliest_read_response < written);
     match zones.values().find(unwritten) {
         Some(zone) => Err(NotLinearizable::FromNowhere { value: zone.value }),
         None => Ok(zones),

@@ -78,8 +78,14 @@ pub fn play<E: Engine>(
     hard_state: Option<HardState>,
 ) -> Result<String, Wrong> {
     let bench = Workbench::new(0, options.clone(), 1);
-    let mut stage =
-        Stage::<E> { bench, options, limits: LIMITS, hard_state, groups: BTreeMap::new(), shown: Vec::new() };
+    let mut player = Player::<E> {
+        bench,
+        options,
+        limits: LIMITS,
+        hard_state,
+        groups: BTreeMap::new(),
+        shown: Vec::new(),
+    };
     let mut out = String::new();
     for (number, line) in script.lines().enumerate() {
         let Some(command) = line.strip_prefix("> ") else {
@@ -88,12 +94,12 @@ pub fn play<E: Engine>(
             }
             continue;
         };
-        let before = stage.standings();
-        stage
-            .carry_out(command)
+        let before = player.statuses();
+        player
+            .execute(command)
             .map_err(|what| Wrong { line: number + 1, what: format!("`{command}`: {what}") })?;
         let _ = writeln!(out, "{line}");
-        stage.tell(&before, &mut out);
+        player.print_changes(&before, &mut out);
     }
     Ok(out)
 }
@@ -102,17 +108,17 @@ pub fn play<E: Engine>(
 ///
 /// # Panics
 /// If a script fails, or its output differs from the file.
-pub fn check_folder<E: Engine>(
-    folder: impl AsRef<Path>,
+pub fn check_directory<E: Engine>(
+    directory: impl AsRef<Path>,
     options: &E::Options,
     hard_state: Option<HardState>,
 ) {
-    let folder = folder.as_ref();
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let directory = directory.as_ref();
+    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
     let mut paths: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "txt"));
     paths.sort();
-    assert!(!paths.is_empty(), "{} holds no transcript", folder.display());
+    assert!(!paths.is_empty(), "{} holds no transcript", directory.display());
     for path in paths {
         let name = path.display();
         let golden = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -125,14 +131,14 @@ pub fn check_folder<E: Engine>(
             let at = differs.map_or(golden.lines().count().min(played.lines().count()), |at| at) + 1;
             assert!(
                 golden == played,
-                "{name}:{at}: another story; if it is right, run again with QUORATE_BLESS=1\n{played}"
+                "{name}:{at}: the output differs; if the new output is correct, run again with QUORATE_BLESS=1\n{played}"
             );
         }
     }
 }
 
 /// The state of a running script: the cluster and its partition.
-struct Stage<E: Engine> {
+struct Player<E: Engine> {
     bench: Workbench<E>,
     options: E::Options,
     limits: FlowLimits,
@@ -145,8 +151,8 @@ struct Stage<E: Engine> {
 /// The printed state of a member: its role, its round, the rounds of its entries, and its commit index.
 type Line = (Role, u64, Vec<u64>, u64);
 
-impl<E: Engine> Stage<E> {
-    fn carry_out(&mut self, command: &str) -> Result<(), String> {
+impl<E: Engine> Player<E> {
+    fn execute(&mut self, command: &str) -> Result<(), String> {
         let words: Vec<&str> = command.split_whitespace().collect();
         match words[..] {
             ["window", frames] => self.limits.inflight_frames_max = number(frames)? as usize,
@@ -206,23 +212,23 @@ impl<E: Engine> Stage<E> {
 
     fn expect(&self, words: &[&str]) -> Result<(), String> {
         let found = match words {
-            ["leader", node] => (self.bench.leader(), Some(self.node(node)?)).eq_or_say(),
-            ["no", "leader"] => (self.bench.leader(), None).eq_or_say(),
-            ["commit", node, index] => (self.line(self.node(node)?).3, number(index)?).eq_or_say(),
-            ["round", node, round] => (self.line(self.node(node)?).1, number(round)?).eq_or_say(),
-            ["log", node, rounds @ ..] => (self.line(self.node(node)?).2, numbers(rounds)?).eq_or_say(),
+            ["leader", node] => (self.bench.leader(), Some(self.node(node)?)).mismatch(),
+            ["no", "leader"] => (self.bench.leader(), None).mismatch(),
+            ["commit", node, index] => (self.line(self.node(node)?).3, number(index)?).mismatch(),
+            ["round", node, round] => (self.line(self.node(node)?).1, number(round)?).mismatch(),
+            ["log", node, rounds @ ..] => (self.line(self.node(node)?).2, numbers(rounds)?).mismatch(),
             ["disk", node, found @ ..] => {
-                (rounds(self.bench.member(self.node(node)?).disk.durable()), numbers(found)?).eq_or_say()
+                (rounds(self.bench.member(self.node(node)?).disk.durable()), numbers(found)?).mismatch()
             }
             ["packets", from, to, count] => {
                 let (from, to) = (self.node(from)?, self.node(to)?);
-                (self.under_way(from, to).count() as u64, number(count)?).eq_or_say()
+                (self.in_flight(from, to).count() as u64, number(count)?).mismatch()
             }
             ["progress", node, peer, matched, next] => {
                 let expected = (number(matched)?, number(next)?);
-                (self.progress(self.node(node)?, self.node(peer)?), Some(expected)).eq_or_say()
+                (self.progress(self.node(node)?, self.node(peer)?), Some(expected)).mismatch()
             }
-            _ => Some("is no expectation of this language".to_owned()),
+            _ => Some("is not a known expectation".to_owned()),
         };
         found.map_or(Ok(()), Err)
     }
@@ -237,16 +243,16 @@ impl<E: Engine> Stage<E> {
         possible(self.bench.choose(&choice))
     }
 
-    fn under_way(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = &Packet<E::Message>> {
+    fn in_flight(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = &Packet<E::Message>> {
         self.bench.packets().iter().filter(move |packet| (packet.from, packet.to) == (from.0, to.0))
     }
 
     fn show(&mut self, from: NodeId, to: NodeId) {
-        let told = |packet: &Packet<E::Message>| {
+        let describe = |packet: &Packet<E::Message>| {
             let rounds: Vec<u64> = packet.entries.iter().map(|entry| entry.generation.round).collect();
             format!("{from} to {to}: {:?}, entries {rounds:?}", packet.message)
         };
-        self.shown = self.under_way(from, to).map(told).collect();
+        self.shown = self.in_flight(from, to).map(describe).collect();
     }
 
     /// Returns a leader's match index and next index for `peer`.
@@ -262,12 +268,12 @@ impl<E: Engine> Stage<E> {
     fn move_packets(&mut self, way: Option<(NodeId, NodeId)>, arrive: bool) {
         let groups = self.groups.clone();
         self.bench.lose(|packet| groups.get(&NodeId(packet.from)) != groups.get(&NodeId(packet.to)));
-        let is_meant = |packet: &Packet<E::Message>| {
+        let is_selected = |packet: &Packet<E::Message>| {
             way.is_none_or(|(from, to)| (from.0, to.0) == (packet.from, packet.to))
         };
         let (count, mut place) = (self.bench.packets().len(), 0);
         for _ in 0..count {
-            if self.bench.packets().get(place).is_some_and(is_meant) {
+            if self.bench.packets().get(place).is_some_and(is_selected) {
                 self.bench.choose(&if arrive { Choice::Deliver(place) } else { Choice::Lose(place) });
             } else {
                 place += 1;
@@ -294,22 +300,22 @@ impl<E: Engine> Stage<E> {
 
     fn line(&self, node: NodeId) -> Line {
         let member = self.bench.member(node);
-        let Some(standing) = member.engine.as_ref().map(Engine::standing) else {
+        let Some(status) = member.engine.as_ref().map(Engine::standing) else {
             return (Role::Follower, 0, Vec::new(), 0);
         };
-        (standing.role, standing.generation.round, rounds(member.disk.view()), standing.commit.0)
+        (status.role, status.generation.round, rounds(member.disk.view()), status.commit.0)
     }
 
-    fn standings(&self) -> BTreeMap<NodeId, Line> {
+    fn statuses(&self) -> BTreeMap<NodeId, Line> {
         self.bench.nodes().into_iter().map(|node| (node, self.line(node))).collect()
     }
 
     /// Prints the output of `show`, and the state of each member that has changed.
-    fn tell(&mut self, before: &BTreeMap<NodeId, Line>, out: &mut String) {
+    fn print_changes(&mut self, before: &BTreeMap<NodeId, Line>, out: &mut String) {
         for line in self.shown.drain(..) {
             let _ = writeln!(out, "  {line}");
         }
-        for (node, (role, round, log, commit)) in self.standings() {
+        for (node, (role, round, log, commit)) in self.statuses() {
             let now = format!("{} of round {round}, log {log:?}, commit {commit}", role.as_str());
             let was = before.get(&node);
             if was.is_some_and(|was| *was != (role, round, log, commit)) {
@@ -320,18 +326,18 @@ impl<E: Engine> Stage<E> {
 }
 
 /// Compares a found value with an expected value, and describes a mismatch.
-trait EqOrSay {
-    fn eq_or_say(self) -> Option<String>;
+trait Mismatch {
+    fn mismatch(self) -> Option<String>;
 }
 
-impl<T: PartialEq + std::fmt::Debug> EqOrSay for (T, T) {
-    fn eq_or_say(self) -> Option<String> {
+impl<T: PartialEq + std::fmt::Debug> Mismatch for (T, T) {
+    fn mismatch(self) -> Option<String> {
         (self.0 != self.1).then(|| format!("it is {:?}", self.0))
     }
 }
 
 fn number(word: &str) -> Result<u64, String> {
-    word.parse().map_err(|_| format!("`{word}` is no number"))
+    word.parse().map_err(|_| format!("`{word}` is not a number"))
 }
 
 fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
@@ -345,3 +351,7 @@ fn rounds(log: &Image) -> Vec<u64> {
 fn possible(happened: bool) -> Result<(), String> {
     if happened { Ok(()) } else { Err("cannot happen now".to_owned()) }
 }
+
+// Released name.
+#[doc(hidden)]
+pub use self::check_directory as check_folder;

@@ -50,8 +50,8 @@ impl Disk for Files {
         self.disk.kill();
     }
 
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
-        let (soon, other) = (chance.below(4), ErrorKind::Other);
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+        let (soon, other) = (rng.below(4), ErrorKind::Other);
         match fault {
             DiskFault::Error | DiskFault::Full => {
                 let kind = if fault == DiskFault::Full { ErrorKind::StorageFull } else { other };
@@ -61,9 +61,9 @@ impl Disk for Files {
             DiskFault::FailedRead => self.plan.fail(Operation::Read, 1 + soon, Failure::Error(other)),
             DiskFault::ShortWrite => self.plan.fail(Operation::Write, 1 + soon, Failure::ShortWrite(other)),
             DiskFault::StaysFull => {
-                self.plan.set_room_for_a_while(chance.below(32 << 10), chance.between(1, 40));
+                self.plan.set_room_for_a_while(rng.below(32 << 10), rng.between(1, 40));
             }
-            DiskFault::Wiped => *self = Self { config: self.config, ..Self::new(chance.next()) },
+            DiskFault::Wiped => *self = Self { config: self.config, ..Self::new(rng.next()) },
             DiskFault::FlippedBit | DiskFault::ZeroedSector | DiskFault::RolledBack => return false,
         }
         true

@@ -42,30 +42,30 @@ fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
     for seed in seeds().unwrap_or(sample) {
         match run_seed::<E>(seed) {
             Ok(report) => events.extend(report.counts.into_keys()),
-            Err(Failed { law, .. }) => failed.push((seed, law)),
+            Err(Failed { property, .. }) => failed.push((seed, property)),
         }
     }
     assert!(failed.is_empty(), "on {} these seeds fail: {failed:?}; QUORATE_SEEDS=7..8 runs seed 7", E::NAME);
     events
 }
 
-fn laws_in_a_small_sample_hold<E: Engine>() {
+fn properties_in_small_sample_hold<E: Engine>() {
     assert!(sample::<E>(0..3).contains("writes answered"));
 }
 
-fn laws_in_a_sample_with_every_fault_hold<E: Engine>() {
+fn properties_in_sample_with_every_fault_hold<E: Engine>() {
     let events = sample::<E>(3..100);
     let expected = EVENTS.iter().chain(WITH_CHANGES.iter().filter(|_| E::CAPABILITIES.membership_change));
     let absent: Vec<_> = expected.filter(|event| !events.contains(*event)).collect();
     assert!(absent.is_empty() || seeds().is_some(), "these events never occurred: {absent:?}");
 }
 
-fn run_with_the_same_seed_is_the_same<E: Engine>() {
+fn same_seed_gives_same_result<E: Engine>() {
     assert_eq!(run_seed::<E>(1).unwrap(), run_seed::<E>(1).unwrap());
 }
 
 tests::on_every_engine! { tests::each:
-    laws_in_a_small_sample_hold,
-    run_with_the_same_seed_is_the_same,
-    #[ignore = "takes long"] laws_in_a_sample_with_every_fault_hold,
+    properties_in_small_sample_hold,
+    same_seed_gives_same_result,
+    #[ignore = "takes long"] properties_in_sample_with_every_fault_hold,
 }

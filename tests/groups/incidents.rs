@@ -7,7 +7,7 @@ use bytes::Bytes;
 use consensus_api::{Frame, Generation, Lane, Transport};
 use quorate::{Engine, GroupId, NodeId, ReadLevel, Role};
 use testkit::groups::{Cluster, Plan};
-use testkit::hosts::Weather;
+use testkit::hosts::NetworkFaults;
 
 use crate::files::Files;
 use crate::options;
@@ -16,7 +16,7 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// The longest election timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// An upper bound on the latency of a write without faults: a few frames and 1 or 2 syncs.
-pub(crate) const QUICK: Duration = Duration::from_millis(30);
+pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(30);
 
 pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
     let options = options::of::<E>(&plan);
@@ -24,32 +24,37 @@ pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
 }
 
 /// Starts a cluster whose logs have large segments, so that the storage seldom requests a compaction.
-pub(crate) fn start_roomy<E: Engine>(plan: Plan) -> Cluster<E> {
+pub(crate) fn start_with_large_segments<E: Engine>(plan: Plan) -> Cluster<E> {
     let (options, groups) = (options::of::<E>(&plan), plan.groups.len() as u64);
-    let roomy = |seed| {
+    let large_segments = |seed| {
         let mut files = Files::new(seed);
         files.config = files.config.segment_bytes((groups << 12).max(1 << 20));
         files
     };
-    Cluster::start(plan, roomy, options)
+    Cluster::start(plan, large_segments, options)
 }
 
 /// Returns 3 hosts whose groups are all quiescent.
-fn resting<E: Engine>(seed: u64, groups: u32) -> Cluster<E> {
+fn quiescent_cluster<E: Engine>(seed: u64, groups: u32) -> Cluster<E> {
     let mut cluster = start(Plan::quiet(seed, 3, groups));
-    await_rest(&mut cluster, 3 * groups as usize);
+    await_quiescence(&mut cluster, 3 * groups as usize);
     cluster
 }
 
-fn resting_replicas<E: Engine>(cluster: &Cluster<E>) -> usize {
+fn quiescent_replicas<E: Engine>(cluster: &Cluster<E>) -> usize {
     let replicas = cluster.groups().into_iter().flat_map(|group| cluster.replicas(group).into_values());
     replicas.filter(|replica| replica.resting.is_some()).count()
 }
 
 #[track_caller]
-pub(crate) fn await_rest<E: Engine>(cluster: &mut Cluster<E>, replicas: usize) {
-    let rests = cluster.run_until(5 * TIMEOUT, |cluster| resting_replicas(cluster) == replicas);
-    assert!(rests, "{} of {replicas} rest\n{}", resting_replicas(cluster), cluster.simulation.journal());
+pub(crate) fn await_quiescence<E: Engine>(cluster: &mut Cluster<E>, replicas: usize) {
+    let is_quiescent = cluster.run_until(5 * TIMEOUT, |cluster| quiescent_replicas(cluster) == replicas);
+    assert!(
+        is_quiescent,
+        "{} of {replicas} replicas are quiescent\n{}",
+        quiescent_replicas(cluster),
+        cluster.simulation.journal()
+    );
 }
 
 /// Returns the highest generation of each group.
@@ -78,14 +83,14 @@ fn traffic<E: Engine>(cluster: &mut Cluster<E>) -> (u64, u64) {
     (after.frames - before.frames, after.bytes - before.bytes)
 }
 
-fn a_resting_leader_that_is_cut_off_bit_by_bit_is_succeeded_by_the_newest_log<E: Engine>() {
+fn quiescent_leader_gradually_partitioned_is_replaced_by_newest_log<E: Engine>() {
     for seed in 0..4 {
-        let mut cluster = resting::<E>(seed, 2);
+        let mut cluster = quiescent_cluster::<E>(seed, 2);
         let (leader, [behind, newest]) = roles(&cluster, 1);
         cluster.simulation.sever(leader, behind);
         write(&mut cluster, leader, 1);
-        let rests = |cluster: &Cluster<E>| cluster.replicas(1)[&newest].resting.is_some();
-        assert!(cluster.run_until(5 * TIMEOUT, rests), "{}", cluster.simulation.journal());
+        let is_quiescent = |cluster: &Cluster<E>| cluster.replicas(1)[&newest].resting.is_some();
+        assert!(cluster.run_until(5 * TIMEOUT, is_quiescent), "{}", cluster.simulation.journal());
         let committed = cluster.replicas(1)[&newest].commit;
         cluster.simulation.sever(leader, newest);
         // In Multi-Paxos either follower may be elected, because a new leader fetches the entries that it lacks.
@@ -100,7 +105,7 @@ fn a_resting_leader_that_is_cut_off_bit_by_bit_is_succeeded_by_the_newest_log<E:
     }
 }
 
-fn no_group_rests_towards_a_host_that_knows_no_pulses<E: Engine>() {
+fn group_with_host_lacking_host_heartbeats_stays_active<E: Engine>() {
     let mut plan = Plan::quiet(2, 3, 6);
     plan.restless = (1..=3).map(NodeId).collect();
     let mut cluster = start::<E>(plan);
@@ -109,76 +114,78 @@ fn no_group_rests_towards_a_host_that_knows_no_pulses<E: Engine>() {
         cluster.restart_as(node, true);
         cluster.run_for(2 * TIMEOUT);
         let before = generations(&cluster);
-        let slips = |cluster: &Cluster<E>| {
+        let is_disturbed = |cluster: &Cluster<E>| {
             let is_led = |group| cluster.replicas(group).values().all(|replica| replica.leader.is_some());
-            !cluster.groups().into_iter().all(is_led) || resting_replicas(cluster) > 0
+            !cluster.groups().into_iter().all(is_led) || quiescent_replicas(cluster) > 0
         };
-        assert!(!cluster.run_until(4 * TIMEOUT, slips), "{}", cluster.simulation.journal());
+        assert!(!cluster.run_until(4 * TIMEOUT, is_disturbed), "{}", cluster.simulation.journal());
         assert_eq!(generations(&cluster), before);
     }
     cluster.restart_as(3, true);
     cluster.run_for(HEARTBEAT);
-    await_rest(&mut cluster, 18);
+    await_quiescence(&mut cluster, 18);
     cluster.finish();
 }
 
 /// Drops all frames on a link for a moment, once when the leader quiesces and once when it wakes.
-fn a_lost_rest_or_waking_causes_no_election<E: Engine>() {
-    let mut cluster = resting::<E>(3, 2);
+fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(3, 2);
     let (before, (leader, [follower, _])) = (generations(&cluster), roles(&cluster, 1));
     let lose_for_a_moment = |cluster: &mut Cluster<E>| {
         cluster.run_for(HEARTBEAT);
-        cluster.simulation.set_weather(Weather::FAIR);
+        cluster.simulation.set_network_faults(NetworkFaults::RELIABLE);
         cluster.simulation.heal();
     };
     // Measures the time from a write until the group is quiescent.
     write(&mut cluster, leader, 1);
     let wrote = cluster.simulation.now();
-    await_rest(&mut cluster, 6);
-    let awake = cluster.simulation.now().saturating_sub(wrote);
+    await_quiescence(&mut cluster, 6);
+    let active_for = cluster.simulation.now().saturating_sub(wrote);
     for is_silent in [false, true] {
         let begin_to_lose = |cluster: &mut Cluster<E>| {
             if is_silent {
-                cluster.simulation.set_weather(Weather { lost_one_in: 1, ..Weather::FAIR });
+                cluster
+                    .simulation
+                    .set_network_faults(NetworkFaults { lost_one_in: 1, ..NetworkFaults::RELIABLE });
             } else {
                 cluster.simulation.cut(leader, follower);
             }
         };
         write(&mut cluster, leader, 1);
-        cluster.run_for(awake.saturating_sub(2 * HEARTBEAT));
+        cluster.run_for(active_for.saturating_sub(2 * HEARTBEAT));
         begin_to_lose(&mut cluster);
         assert!(cluster.run_until(4 * HEARTBEAT, |cluster| cluster.replicas(1)[&leader].resting.is_some()));
         lose_for_a_moment(&mut cluster);
-        assert!(cluster.replicas(1)[&follower].resting.is_none(), "the signal was not lost");
-        await_rest(&mut cluster, 6);
+        assert!(cluster.replicas(1)[&follower].resting.is_none(), "the quiesce message was not lost");
+        await_quiescence(&mut cluster, 6);
 
         begin_to_lose(&mut cluster);
-        let waking = cluster.write(leader, 1);
-        cluster.run_for(QUICK);
-        assert!(cluster.replicas(1)[&follower].resting.is_some(), "the waking was not lost");
+        let wake_write = cluster.write(leader, 1);
+        cluster.run_for(LATENCY_MAX);
+        assert!(cluster.replicas(1)[&follower].resting.is_some(), "the wake message was not lost");
         lose_for_a_moment(&mut cluster);
-        cluster.wait(waking).unwrap().unwrap();
-        await_rest(&mut cluster, 6);
+        cluster.wait(wake_write).unwrap().unwrap();
+        await_quiescence(&mut cluster, 6);
         cluster.run_for(2 * TIMEOUT);
         assert_eq!(generations(&cluster), before, "{}", cluster.simulation.journal());
     }
     cluster.finish();
 }
 
-fn a_dead_host_keeps_no_group_awake<E: Engine>() {
-    let mut cluster = resting::<E>(4, 12);
+fn groups_with_dead_host_quiesce<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(4, 12);
     let (_, idle_bytes) = traffic(&mut cluster);
     cluster.simulation.crash(3);
     cluster.run_for(2 * TIMEOUT);
     for group in 1..=12 {
         write(&mut cluster, NodeId(1), group);
     }
-    await_rest(&mut cluster, 24);
-    assert!(!cluster.run_until(3 * TIMEOUT, |cluster| resting_replicas(cluster) < 24));
+    await_quiescence(&mut cluster, 24);
+    assert!(!cluster.run_until(3 * TIMEOUT, |cluster| quiescent_replicas(cluster) < 24));
     assert!(traffic(&mut cluster).1 <= idle_bytes);
     // Node 3 has missed a write in each group, and must catch up without any client request.
     cluster.simulation.start(3);
-    await_rest(&mut cluster, 36);
+    await_quiescence(&mut cluster, 36);
     assert!((1..=12).all(
         |group| cluster.replicas(group)[&NodeId(3)].commit == cluster.replicas(group)[&NodeId(1)].commit
     ));
@@ -186,14 +193,14 @@ fn a_dead_host_keeps_no_group_awake<E: Engine>() {
 }
 
 /// The stopped replica lags, while its host keeps sending host heartbeats.
-fn a_replica_that_does_not_run_keeps_no_group_awake<E: Engine>() {
-    let mut cluster = resting::<E>(11, 2);
+fn group_with_stopped_replica_quiesces<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(11, 2);
     let (leader, [absent, _]) = roles(&cluster, 1);
     cluster.stop(absent, 1, 10 * TIMEOUT, true);
     cluster.run_for(HEARTBEAT);
     write(&mut cluster, leader, 1);
-    await_rest(&mut cluster, 5);
-    assert!(!cluster.run_until(2 * TIMEOUT, |cluster| resting_replicas(cluster) < 5));
+    await_quiescence(&mut cluster, 5);
+    assert!(!cluster.run_until(2 * TIMEOUT, |cluster| quiescent_replicas(cluster) < 5));
     // The replica must catch up without a client request, before it would start an election.
     cluster.hold(absent, 1, Duration::ZERO);
     let commit = cluster.replicas(1)[&leader].commit;
@@ -203,8 +210,8 @@ fn a_replica_that_does_not_run_keeps_no_group_awake<E: Engine>() {
     cluster.finish();
 }
 
-fn when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency<E: Engine>() {
-    let mut cluster = resting::<E>(5, 60);
+fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(5, 60);
     let busy: Vec<u32> = (1..=60).filter(|group| cluster.leader(*group) != Some(NodeId(3))).take(2).collect();
     let before = generations(&cluster);
     let work = |cluster: &mut Cluster<E>, duration| {
@@ -212,7 +219,7 @@ fn when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency<E: 
         while cluster.simulation.now() < end {
             for group in &busy {
                 let took = write(cluster, cluster.leader(*group).unwrap(), *group);
-                assert!(took < QUICK, "{took:?}\n{}", cluster.simulation.journal());
+                assert!(took < LATENCY_MAX, "{took:?}\n{}", cluster.simulation.journal());
                 cluster.run_for(HEARTBEAT);
             }
         }
@@ -232,11 +239,11 @@ fn when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency<E: 
 }
 
 /// Restarts one host, and then all hosts.
-fn restart_without_a_storm<E: Engine>(groups: u32) {
+fn check_restarts<E: Engine>(groups: u32) {
     let (mut plan, replicas) = (Plan::quiet(6, 3, groups), 3 * groups as usize);
     plan.look_every = TIMEOUT / 4;
-    let mut cluster = start_roomy::<E>(plan);
-    await_rest(&mut cluster, replicas);
+    let mut cluster = start_with_large_segments::<E>(plan);
+    await_quiescence(&mut cluster, replicas);
     let (frames, bytes) = traffic(&mut cluster);
     assert!(frames <= 66 && bytes <= 66 * 40, "idle hosts send {frames} frames and {bytes} bytes a second");
     for node in (1..=3).map(NodeId) {
@@ -262,43 +269,49 @@ fn heartbeat_bytes<E: Engine>() -> usize {
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
     let (before, sent, began) =
         (generations(cluster), cluster.simulation.traffic(), cluster.simulation.now());
-    let (orphans, spared): (Vec<_>, Vec<_>) = before.iter().partition(|(_, at)| hosts.contains(&at.node.0));
+    let (leaderless, unaffected): (Vec<_>, Vec<_>) =
+        before.iter().partition(|(_, at)| hosts.contains(&at.node.0));
     hosts.iter().for_each(|node| cluster.simulation.crash(*node));
     hosts.iter().for_each(|node| cluster.simulation.start(*node));
     let mut led_after = None;
-    let rests = cluster.run_until(10 * TIMEOUT, |cluster| {
+    let is_quiescent = cluster.run_until(10 * TIMEOUT, |cluster| {
         let woken =
-            spared.iter().filter(|(group, at)| cluster.replicas(**group)[&at.node].resting != Some(**at));
-        assert_eq!(woken.count(), 0, "leaders that lived are awake\n{}", cluster.simulation.journal());
-        if orphans.iter().all(|(group, _)| cluster.leader(**group).is_some()) {
+            unaffected.iter().filter(|(group, at)| cluster.replicas(**group)[&at.node].resting != Some(**at));
+        assert_eq!(
+            woken.count(),
+            0,
+            "leaders on hosts that did not restart have woken\n{}",
+            cluster.simulation.journal()
+        );
+        if leaderless.iter().all(|(group, _)| cluster.leader(**group).is_some()) {
             led_after.get_or_insert(cluster.simulation.now().saturating_sub(began));
         }
-        resting_replicas(cluster) == 3 * before.len()
+        quiescent_replicas(cluster) == 3 * before.len()
     });
-    assert!(rests, "{}", cluster.simulation.journal());
+    assert!(is_quiescent, "{}", cluster.simulation.journal());
     let (after, bytes) = (generations(cluster), cluster.simulation.traffic().bytes - sent.bytes);
     let elections = before.iter().map(|(group, at)| after[group].round - at.round).sum::<u64>() as usize;
-    let (groups, orphans) = (before.len(), orphans.len());
+    let (groups, leaderless) = (before.len(), leaderless.len());
     println!(
         "{groups} groups, {hosts:?} restart: led after {led_after:?}, {elections} elections, {bytes} bytes; heartbeats: {heartbeat_bytes}"
     );
-    assert!(elections <= orphans + orphans / 4, "{elections} elections for {orphans} groups");
+    assert!(elections <= leaderless + leaderless / 4, "{elections} elections for {leaderless} groups");
     assert!(
-        bytes as usize <= 200 * groups + 4 * heartbeat_bytes * orphans,
-        "{bytes} bytes for {orphans} of {groups} groups"
+        bytes as usize <= 200 * groups + 4 * heartbeat_bytes * leaderless,
+        "{bytes} bytes for {leaderless} of {groups} groups"
     );
 }
 
-fn hosts_with_many_groups_restart_without_a_storm<E: Engine>() {
-    restart_without_a_storm::<E>(90);
+fn restart_with_many_groups_causes_no_election_storm<E: Engine>() {
+    check_restarts::<E>(90);
 }
 
-fn a_replica_whose_log_is_lost_is_refused_by_name_and_let_in_again<E: Engine>() {
-    let mut cluster = resting::<E>(8, 3);
+fn replica_with_lost_log_is_refused_until_replaced<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(8, 3);
     let (leader, [victim, _]) = roles(&cluster, 2);
     (1..=3).for_each(|group| _ = write(&mut cluster, victim, group));
     cluster.run_for(HEARTBEAT);
-    await_rest(&mut cluster, 9);
+    await_quiescence(&mut cluster, 9);
     let known = cluster.status(leader, 2).unwrap().membership.store(victim).unwrap();
     cluster.lose(victim, 2);
     let is_refused = |cluster: &Cluster<E>| {
@@ -309,7 +322,7 @@ fn a_replica_whose_log_is_lost_is_refused_by_name_and_let_in_again<E: Engine>() 
     let refused = cluster.write(victim, 2);
     assert!(!cluster.wait(refused).unwrap().unwrap_err().may_have_happened());
     for (node, group) in [(victim, 1), (leader, 2), (victim, 3)] {
-        assert!(write(&mut cluster, node, group) < QUICK);
+        assert!(write(&mut cluster, node, group) < LATENCY_MAX);
     }
     assert!(cluster.replace(2, victim, victim));
     assert!(
@@ -320,13 +333,13 @@ fn a_replica_whose_log_is_lost_is_refused_by_name_and_let_in_again<E: Engine>() 
     // The replaced member's vote must count again.
     cluster.simulation.crash(roles(&cluster, 2).1.into_iter().find(|node| *node != victim).unwrap());
     write(&mut cluster, victim, 2);
-    assert_eq!(cluster.simulation.process(victim).unwrap().life(), 1);
+    assert_eq!(cluster.simulation.process(victim).unwrap().incarnation(), 1);
     cluster.finish();
 }
 
 /// Responses to the leader's host heartbeats queue up during the pause, and look recent afterwards.
-fn a_leader_that_stood_still_while_it_rested_has_no_lease<E: Engine>() {
-    let mut cluster = resting::<E>(9, 1);
+fn quiescent_leader_after_pause_has_no_lease<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(9, 1);
     let (leader, [follower, _]) = roles(&cluster, 1);
     cluster.simulation.pause(leader);
     cluster.run_for(HEARTBEAT * 3);
@@ -341,23 +354,24 @@ fn a_leader_that_stood_still_while_it_rested_has_no_lease<E: Engine>() {
 }
 
 /// One group's log stalls on every host, and a channel without a reader is flooded beyond its limit.
-fn a_group_that_takes_nothing_delays_no_other<E: Engine>() {
-    const DEAF: u32 = u32::MAX - 1;
-    let mut cluster = resting::<E>(10, 2);
+fn stalled_group_delays_no_other_group<E: Engine>() {
+    const UNREAD_CHANNEL: u32 = u32::MAX - 1;
+    let mut cluster = quiescent_cluster::<E>(10, 2);
     let before = generations(&cluster)[&GroupId(2)];
     (1..=3).for_each(|node| cluster.stall(node, 1, 3 * TIMEOUT));
     let stuck: Vec<_> = (1..=3).map(|node| cluster.write(node, 1)).collect();
     let (leader, [sender, _]) = roles(&cluster, 2);
-    let _deaf = cluster.simulation.app(leader).unwrap().host().channel(DEAF).unwrap();
+    let _unread = cluster.simulation.app(leader).unwrap().host().channel(UNREAD_CHANNEL).unwrap();
     let flood = cluster.simulation.spawn(sender, move |service, process| async move {
-        let (mut channel, body) = (service.host().channel(DEAF).unwrap(), Bytes::from(vec![0; 1 << 20]));
+        let (mut channel, body) =
+            (service.host().channel(UNREAD_CHANNEL).unwrap(), Bytes::from(vec![0; 1 << 20]));
         for _ in 0..200 {
             channel.send(leader, Lane::Data, Frame { head: Bytes::new(), body: body.clone() }).unwrap();
             process.sleep(Duration::from_millis(10)).await;
         }
     });
     while !flood.is_over() {
-        assert!(write(&mut cluster, sender, 2) < QUICK);
+        assert!(write(&mut cluster, sender, 2) < LATENCY_MAX);
     }
     assert!(stuck.iter().all(|write| !write.is_over()));
     assert_eq!(generations(&cluster)[&GroupId(2)], before);
@@ -365,23 +379,23 @@ fn a_group_that_takes_nothing_delays_no_other<E: Engine>() {
 }
 
 with_leaders! {
-    a_resting_leader_that_is_cut_off_bit_by_bit_is_succeeded_by_the_newest_log,
-    no_group_rests_towards_a_host_that_knows_no_pulses,
-    a_lost_rest_or_waking_causes_no_election,
-    a_dead_host_keeps_no_group_awake,
-    a_replica_that_does_not_run_keeps_no_group_awake,
-    when_all_groups_wake_those_with_work_keep_their_leaders_and_their_latency,
-    hosts_with_many_groups_restart_without_a_storm,
-    a_replica_whose_log_is_lost_is_refused_by_name_and_let_in_again,
-    a_leader_that_stood_still_while_it_rested_has_no_lease,
-    a_group_that_takes_nothing_delays_no_other,
+    quiescent_leader_gradually_partitioned_is_replaced_by_newest_log,
+    group_with_host_lacking_host_heartbeats_stays_active,
+    lost_quiesce_or_wake_message_causes_no_election,
+    groups_with_dead_host_quiesce,
+    group_with_stopped_replica_quiesces,
+    busy_groups_during_mass_wake_keep_leader_and_latency,
+    restart_with_many_groups_causes_no_election_storm,
+    replica_with_lost_log_is_refused_until_replaced,
+    quiescent_leader_after_pause_has_no_lease,
+    stalled_group_delays_no_other_group,
 }
 
 #[cfg(feature = "raft")]
 #[test]
 #[ignore = "takes long"]
-fn hosts_with_10_000_groups_restart_without_a_storm() {
-    restart_without_a_storm::<quorate::Raft>(10_000);
+fn restart_with_10_000_groups_causes_no_election_storm() {
+    check_restarts::<quorate::Raft>(10_000);
 }
 
 /// Shows that `Property::Deadlines` can fail. No seeded bug leaves a request without a response and does not also keep its replica busy.
@@ -389,7 +403,7 @@ fn hosts_with_10_000_groups_restart_without_a_storm() {
 #[cfg(feature = "raft")]
 #[test]
 #[should_panic(expected = "every request is answered")]
-fn a_request_that_is_answered_late_is_complained_about() {
+fn late_response_violates_deadlines() {
     let mut plan = Plan::quiet(12, 3, 1);
     plan.config = plan.config.request_bytes_max(32).command_bytes_max(32);
     let mut cluster = start::<quorate::Raft>(plan);

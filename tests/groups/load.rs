@@ -6,7 +6,7 @@ use quorate::{Engine, Error, NodeId};
 use testkit::groups::{Cluster, Plan};
 use testkit::hosts::{Fault, Task};
 
-use crate::incidents::{HEARTBEAT, QUICK, TIMEOUT, await_rest, start, start_roomy};
+use crate::incidents::{HEARTBEAT, LATENCY_MAX, TIMEOUT, await_quiescence, start, start_with_large_segments};
 
 const GROUPS: u32 = 18;
 /// Interval between writes to a group.
@@ -48,38 +48,38 @@ fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, No
             found.extend(behind.map(|(node, _)| (*group, *node)));
         }
     }
-    assert!(slowest(cluster, &writes) < QUICK, "{}", cluster.simulation.journal());
+    assert!(slowest(cluster, &writes) < LATENCY_MAX, "{}", cluster.simulation.journal());
     found.sort();
     found.dedup();
     found
 }
 
-fn resting<E: Engine>(seed: u64) -> Cluster<E> {
-    let mut cluster = start_roomy(Plan::quiet(seed, 3, GROUPS));
-    await_rest(&mut cluster, 3 * GROUPS as usize);
+fn quiescent_cluster<E: Engine>(seed: u64) -> Cluster<E> {
+    let mut cluster = start_with_large_segments(Plan::quiet(seed, 3, GROUPS));
+    await_quiescence(&mut cluster, 3 * GROUPS as usize);
     cluster
 }
 
 fn followers_under_load_do_not_lag<E: Engine>() {
-    let mut cluster = resting::<E>(2);
+    let mut cluster = quiescent_cluster::<E>(2);
     load(&mut cluster, &all(), 3 * HEARTBEAT);
     assert_eq!(laggards(&mut cluster, &all()), []);
-    await_rest(&mut cluster, 3 * GROUPS as usize);
+    await_quiescence(&mut cluster, 3 * GROUPS as usize);
     cluster.finish();
 }
 
 fn writes_one_follower_paused_stay_fast<E: Engine>() {
-    let mut cluster = resting::<E>(3);
+    let mut cluster = quiescent_cluster::<E>(3);
     load(&mut cluster, &all(), 3 * HEARTBEAT);
     let groups: Vec<u32> =
         all().into_iter().filter(|group| cluster.leader(*group) != Some(NodeId(3))).collect();
     cluster.simulation.pause(3);
     let writes = load(&mut cluster, &groups, 4 * HEARTBEAT);
-    assert!(slowest(&mut cluster, &writes) < QUICK, "{}", cluster.simulation.journal());
+    assert!(slowest(&mut cluster, &writes) < LATENCY_MAX, "{}", cluster.simulation.journal());
 }
 
-fn followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat<E: Engine>() {
-    let mut cluster = resting::<E>(7);
+fn last_commit_reaches_followers_before_next_heartbeat<E: Engine>() {
+    let mut cluster = quiescent_cluster::<E>(7);
     let leader = cluster.leader(1).unwrap();
     for gap_ms in (1..8).cycle().take(20) {
         for _ in 0..2 {
@@ -93,17 +93,17 @@ fn followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat<E: Eng
 }
 
 /// Returns a cluster with 1 group, in which a write takes about 1 ms.
-fn quick<E: Engine>(seed: u64) -> Cluster<E> {
+fn fast_cluster<E: Engine>(seed: u64) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 1);
     plan.setup.disk_delay = Duration::from_micros(100)..=Duration::from_micros(100);
     plan.setup.weather.delay = plan.setup.disk_delay.clone();
-    let mut cluster = start_roomy::<E>(plan);
-    await_rest(&mut cluster, 3);
+    let mut cluster = start_with_large_segments::<E>(plan);
+    await_quiescence(&mut cluster, 3);
     cluster
 }
 
 fn status_after_writes_lags_at_most_5_ms<E: Engine>() {
-    let mut cluster = quick::<E>(10);
+    let mut cluster = fast_cluster::<E>(10);
     let leader = cluster.leader(1).unwrap();
     for writes in [1, 30, 1, 200] {
         let before = cluster.status(leader, 1).unwrap().applied;
@@ -116,34 +116,34 @@ fn status_after_writes_lags_at_most_5_ms<E: Engine>() {
 }
 
 fn follower_after_partition_catches_up_without_snapshot<E: Engine>() {
-    let mut cluster = resting::<E>(9);
+    let mut cluster = quiescent_cluster::<E>(9);
     cluster.simulation.cut(1, 3);
     load(&mut cluster, &all(), 4 * HEARTBEAT);
-    let is_level = |cluster: &Cluster<E>| {
+    let has_caught_up = |cluster: &Cluster<E>| {
         let mut applied = all().into_iter().map(|group| cluster.applied(group));
         applied.all(|applied| applied.values().min() == applied.values().max())
     };
-    assert!(!cluster.run_until(3 * HEARTBEAT, is_level));
+    assert!(!cluster.run_until(3 * HEARTBEAT, has_caught_up));
     cluster.simulation.heal();
-    assert!(cluster.run_until(TIMEOUT, is_level), "{}", cluster.simulation.journal());
+    assert!(cluster.run_until(TIMEOUT, has_caught_up), "{}", cluster.simulation.journal());
     assert_eq!(cluster.count("snapshots restored"), 0);
     cluster.finish();
 }
 
 fn compaction_under_load_causes_no_snapshot_transfer<E: Engine>() {
     let mut cluster = start::<E>(Plan::quiet(6, 3, GROUPS));
-    await_rest(&mut cluster, 3 * GROUPS as usize);
+    await_quiescence(&mut cluster, 3 * GROUPS as usize);
     load(&mut cluster, &all(), 8 * HEARTBEAT);
     cluster.run_for(TIMEOUT);
     assert!(cluster.count("compactions that a storage asked for") > 0);
     assert_eq!(cluster.count("snapshots restored"), 0);
 }
 
-fn every_law_holds_on_busy_hosts_under_each_fault<E: Engine>() {
+fn all_properties_hold_on_busy_hosts_under_each_fault<E: Engine>() {
     for (seed, fault) in (0..).zip(Fault::ALL) {
-        let start = if seed % 2 == 0 { start_roomy::<E> } else { start };
+        let start = if seed % 2 == 0 { start_with_large_segments::<E> } else { start };
         let mut cluster = start(Plan::quiet(seed, 3, GROUPS));
-        await_rest(&mut cluster, 3 * GROUPS as usize);
+        await_quiescence(&mut cluster, 3 * GROUPS as usize);
         load(&mut cluster, &all(), 4 * HEARTBEAT);
         cluster.simulation.inject_for(1 + seed % 3, fault, TIMEOUT);
         load(&mut cluster, &all(), TIMEOUT + 5 * HEARTBEAT);
@@ -154,9 +154,9 @@ fn every_law_holds_on_busy_hosts_under_each_fault<E: Engine>() {
 with_leaders! {
     writes_one_follower_paused_stay_fast,
     followers_under_load_do_not_lag,
-    followers_learn_of_the_last_of_several_commits_long_before_a_heartbeat,
+    last_commit_reaches_followers_before_next_heartbeat,
     status_after_writes_lags_at_most_5_ms,
     follower_after_partition_catches_up_without_snapshot,
     compaction_under_load_causes_no_snapshot_transfer,
-    #[ignore = "takes long"] every_law_holds_on_busy_hosts_under_each_fault,
+    #[ignore = "takes long"] all_properties_hold_on_busy_hosts_under_each_fault,
 }

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::Engine;
-use testkit::groups::{Failed, Law, Plan, Report, absent, run, run_recorded, shrink};
+use testkit::groups::{Failed, Plan, Property, Report, absent, run, run_recorded, shrink};
 use testkit::recording::Recording;
 
 use crate::files::Files;
@@ -24,8 +24,8 @@ const SHRINK_RUNS_MAX: u64 = 200;
 
 /// Returns the range in `QUORATE_SEEDS`, if the variable is set.
 pub(crate) fn seeds() -> Option<Range<u64>> {
-    let told = std::env::var("QUORATE_SEEDS").ok()?;
-    let (first, end) = told.split_once("..").unwrap_or(("0", &told));
+    let range = std::env::var("QUORATE_SEEDS").ok()?;
+    let (first, end) = range.split_once("..").unwrap_or(("0", &range));
     Some(first.parse().unwrap()..end.parse().unwrap())
 }
 
@@ -33,7 +33,8 @@ fn plan(seed: u64) -> Plan {
     let mut plan = Plan::drawn(seed);
     plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();
     let only = std::env::var("QUORATE_LAW").ok();
-    plan.watched_by = only.map(|name| Law::ALL.into_iter().find(|law| format!("{law:?}") == name).unwrap());
+    plan.watched_by =
+        only.map(|name| Property::ALL.into_iter().find(|property| format!("{property:?}") == name).unwrap());
     plan
 }
 
@@ -99,7 +100,7 @@ fn drawn_plans_have_1_to_64_groups_and_mostly_few() {
     assert!((70_000..90_000).contains(&total), "the mean must be 3.5 to 4.5 groups; the total is {total}");
 }
 
-fn one_seed_gives_one_run<E: Engine>() {
+fn same_seed_gives_same_report<E: Engine>() {
     for seed in seeds().unwrap_or(1..2) {
         assert_eq!(run_plan::<E>(&plan(seed)).unwrap(), run_plan::<E>(&plan(seed)).unwrap(), "seed {seed}");
     }
@@ -107,6 +108,6 @@ fn one_seed_gives_one_run<E: Engine>() {
 
 tests::on_every_engine! { tests::each:
     all_properties_hold,
-    one_seed_gives_one_run,
+    same_seed_gives_same_report,
     #[ignore = "takes long"] large_sample_covers_replica_replacement,
 }

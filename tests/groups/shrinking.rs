@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::{GroupId, Raft, StorageError};
 use storage_file::SharedFileLog;
 use testkit::Random;
-use testkit::groups::{Failed, GroupFault, Law, Plan, run, run_recorded, shrink};
+use testkit::groups::{Failed, GroupFault, Plan, Property, run, run_recorded, shrink};
 use testkit::hosts::{Disk, DiskFault, Fault};
 use testkit::recording::{Kind, Recording};
 
@@ -64,9 +64,9 @@ fn failure(plan: &Plan) -> Option<Failed> {
 fn shrink_failing_plan_keeps_only_the_cause() {
     let plan = plan_with_kills();
     let failed = failure(&plan).unwrap();
-    assert_eq!(failed.law, Some(Law::Disks), "{}", failed.what);
+    assert_eq!(failed.law, Some(Property::Disks), "{}", failed.what);
     let shrunk = shrink(plan.clone(), failed, 100, failure);
-    assert_eq!((shrunk.failed.law, shrunk.plan.groups.len()), (Some(Law::Disks), 1));
+    assert_eq!((shrunk.failed.law, shrunk.plan.groups.len()), (Some(Property::Disks), 1));
     assert!(shrunk.plan.duration < plan.duration / 2, "{:?}", shrunk.plan);
     assert!(shrunk.plan.setup.skip.count_zeros() <= 2, "{:b}", shrunk.plan.setup.skip);
     assert!(shrunk.plan.faults.contains(&Fault::Kill));
@@ -78,7 +78,7 @@ fn shrink_other_property_is_not_accepted() {
     let plan = plan_with_kills();
     let failed = failure(&plan).unwrap();
     let mut other = failed.clone();
-    other.law = Some(Law::Leaders);
+    other.law = Some(Property::Leaders);
     let shrunk = shrink(plan.clone(), failed.clone(), 20, |_| Some(other.clone()));
     assert_eq!((shrunk.failed, shrunk.runs), (failed, 20));
     assert_eq!((shrunk.plan.duration, shrunk.plan.groups), (plan.duration, plan.groups));
@@ -98,7 +98,7 @@ fn recording_failing_run_ends_with_the_violation() {
     assert!(failed.group.is_some());
     assert_eq!(result, Err(failed));
     let last = recording.events().last().unwrap();
-    assert!(last.kind == Kind::Violation && last.text.contains(&Law::Disks.to_string()), "{last:?}");
+    assert!(last.kind == Kind::Violation && last.text.contains(&Property::Disks.to_string()), "{last:?}");
     assert!(recording.events().any(|event| event.kind == Kind::Stop && event.text.ends_with("is killed")));
 }
 
@@ -138,5 +138,5 @@ fn page_failing_run_opens_at_the_violation() {
     let (_, recording) =
         run_recorded::<Raft, _>(&plan, buggy_disk, options::of::<Raft>(&plan), None, Recording::default());
     let shown = browser.run(&recording.page(), r#"return document.getElementById("rule").textContent;"#);
-    assert!(shown.as_str().unwrap().contains(&Law::Disks.to_string()), "{shown}");
+    assert!(shown.as_str().unwrap().contains(&Property::Disks.to_string()), "{shown}");
 }

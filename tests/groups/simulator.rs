@@ -10,7 +10,9 @@ use consensus_api::{
     Incarnation, Index, Lane, LogStorage, NodeId, Op, StoreId, Transport, TransportEvent, WriteSeq,
 };
 use storage_file::{GroupLog, SharedFileLog};
-use testkit::hosts::{Boot, BootError, Fault, Setup, SimulatedTransport, Simulation, WALL_START, Weather};
+use testkit::hosts::{
+    Boot, BootError, Fault, NetworkFaults, Setup, SimulatedTransport, Simulation, WALL_START,
+};
 
 use crate::files::Files;
 
@@ -33,7 +35,7 @@ impl Probe {
             node: process.id(),
             engine: EngineName("none"),
             store: StoreId(process.seed().into()),
-            incarnation: Incarnation(process.life()),
+            incarnation: Incarnation(process.incarnation()),
         };
         transport.attach(&identity)?;
         storage.attach(&identity)?;
@@ -92,22 +94,22 @@ fn exchange(sim: &mut Simulation<Probe>, from: u64, to: u64) -> Vec<u8> {
 }
 
 #[test]
-fn the_weather_loses_doubles_and_reorders_frames() {
+fn network_faults_lose_duplicate_and_reorder_frames() {
     let (mut sim, all) = (probes(Setup::new(1, 2)), (0..100).collect::<Vec<_>>());
     assert_eq!(exchange(&mut sim, 1, 2), all);
-    sim.set_weather(Weather { lost_one_in: 2, ..Weather::FAIR });
+    sim.set_network_faults(NetworkFaults { lost_one_in: 2, ..NetworkFaults::RELIABLE });
     assert!((20..80).contains(&exchange(&mut sim, 1, 2).len()));
-    sim.set_weather(Weather { doubled_one_in: 1, ..Weather::FAIR });
+    sim.set_network_faults(NetworkFaults { doubled_one_in: 1, ..NetworkFaults::RELIABLE });
     assert_eq!(exchange(&mut sim, 1, 2).len(), 200);
-    sim.set_weather(Weather { late_one_in: 2, lateness_max: SECOND, ..Weather::FAIR });
+    sim.set_network_faults(NetworkFaults { late_one_in: 2, lateness_max: SECOND, ..NetworkFaults::RELIABLE });
     let received = exchange(&mut sim, 1, 2);
     assert!(received.len() == 100 && !received.is_sorted());
-    sim.calm();
+    sim.stop_faults();
     assert_eq!(exchange(&mut sim, 1, 2), all);
 }
 
 #[test]
-fn a_cut_has_one_direction_and_its_sender_is_told() {
+fn cut_is_one_way_and_reported_to_sender() {
     let mut sim = probes(Setup::new(2, 2));
     let sender = sim.app(1).unwrap();
     sim.cut(1, 2);
@@ -123,7 +125,7 @@ fn a_cut_has_one_direction_and_its_sender_is_told() {
 }
 
 #[test]
-fn a_paused_process_finds_its_frames_and_a_later_time() {
+fn paused_process_resumes_with_queued_frames_and_later_time() {
     let mut sim = probes(Setup::new(3, 2));
     let sleeper = sim.spawn(2, |_, process| async move {
         process.sleep(SECOND).await;
@@ -140,7 +142,7 @@ fn a_paused_process_finds_its_frames_and_a_later_time() {
 }
 
 #[test]
-fn clocks_drift_and_their_bounds_are_true() {
+fn clocks_drift_within_their_bounds() {
     let mut setup = Setup::new(4, 5);
     (setup.drift_ppm_max, setup.wall_bound) = (10_000, Some(Duration::from_millis(7)));
     let mut sim = probes(setup);
@@ -159,7 +161,7 @@ fn clocks_drift_and_their_bounds_are_true() {
 }
 
 #[test]
-fn a_crash_loses_the_write_that_waits_for_the_disk_and_keeps_the_one_before() {
+fn crash_loses_pending_write_and_keeps_durable_write() {
     let mut sim = probes(Setup::new(5, 1));
     assert_eq!(sim.call(1, |probe, _| probe.write(1)), Some(true));
     sim.stall_disk(1, 3 * SECOND);
@@ -170,7 +172,7 @@ fn a_crash_loses_the_write_that_waits_for_the_disk_and_keeps_the_one_before() {
     sim.start(1);
     assert_eq!(sim.call(1, |probe, _| async move { probe.found }), Some(Index(1)));
     sim.crash_amid_writes(1, 1);
-    sim.calm();
+    sim.stop_faults();
     assert_eq!(sim.call(1, |probe, _| probe.write(2)), Some(true));
     sim.crash_amid_writes(1, 1);
     assert_ne!(sim.call(1, |probe, _| probe.write(3)), Some(true));
@@ -179,19 +181,19 @@ fn a_crash_loses_the_write_that_waits_for_the_disk_and_keeps_the_one_before() {
 
 #[test]
 #[should_panic(expected = "seed 6 at 1.")]
-fn a_panic_in_any_task_fails_the_run() {
+fn panicking_task_fails_the_run() {
     probes(Setup::new(6, 1)).call(1, |_, _| async { drop(tokio::spawn(async { panic!("unheard") })) });
 }
 
 #[test]
 #[should_panic(expected = "has not ended")]
-fn a_call_that_hangs_fails_the_run() {
+fn hanging_call_fails_the_run() {
     probes(Setup::new(7, 1)).call(1, |_, _| pending::<()>());
 }
 
 #[test]
 #[should_panic(expected = "is busy without end")]
-fn a_task_that_spins_fails_the_run() {
+fn spinning_task_fails_the_run() {
     probes(Setup::new(8, 1)).call(1, |_, process| async move {
         let (clock, end) = (process.clock(), process.clock().now() + SECOND);
         while (0..1000).all(|_| clock.now() < end) {
@@ -201,7 +203,7 @@ fn a_task_that_spins_fails_the_run() {
 }
 
 #[test]
-fn the_digest_tells_runs_apart() {
+fn digest_depends_on_seed_and_frames() {
     let digest = |seed, number| {
         let mut sim = probes(Setup::new(seed, 2));
         sim.app(1).unwrap().send(2, [number].into_iter());

@@ -5,7 +5,7 @@
 //! `QUORATE_STATES=5000000 cargo test --profile proof --all-features --test model -- --nocapture`. Each test prints the depth that it reached.
 
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
-mod rest;
+mod quiescence;
 #[cfg(all(feature = "raft", feature = "__mutations"))]
 mod seeded;
 
@@ -16,8 +16,8 @@ use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
 /// Returns the maximum number of states in a search. The default is small enough for an ordinary test run.
 fn states_max() -> usize {
-    let told = std::env::var("QUORATE_STATES").ok().and_then(|states| states.parse().ok());
-    told.unwrap_or(12_000)
+    let configured = std::env::var("QUORATE_STATES").ok().and_then(|states| states.parse().ok());
+    configured.unwrap_or(12_000)
 }
 
 fn bounds(candidates: &[u64], rounds_max: u64, crashes_max: u64) -> Bounds {
@@ -46,10 +46,10 @@ fn explore<E: Engine>(what: &str, start: &Workbench<E>, bounds: Bounds) {
         found.checks,
         begin.elapsed().as_secs_f64(),
     );
-    if let Some((law, choices)) = found.violation {
-        panic!("{law}\nby these choices: {choices:#?}");
+    if let Some((invariant, choices)) = found.violation {
+        panic!("{invariant}\nby these choices: {choices:#?}");
     }
-    assert!(found.states > 1000, "it has seen next to nothing");
+    assert!(found.states > 1000, "the search visited too few states");
 }
 
 /// Returns a cluster in which all members know node 1 as the leader.
@@ -60,18 +60,18 @@ fn led<E: Engine>(options: E::Options) -> Workbench<E> {
     bench
 }
 
-fn elections_from_the_beginning<E: Engine>() {
+fn concurrent_elections_keep_invariants<E: Engine>() {
     let mut start = Workbench::<E>::new(3, E::Options::default(), 1);
     start.sync_at_once = true;
     explore("two candidates from the beginning", &start, bounds(&[1, 2], 2, 0));
 }
 
 /// A crash loses the writes that are not durable.
-fn a_proposal_under_a_leader_and_a_crash<E: Engine>() {
+fn proposal_with_rival_and_crash_keeps_invariants<E: Engine>() {
     explore("a proposal, a rival and a crash", &led::<E>(E::Options::default()), bounds(&[2], 3, 1));
 }
 
 tests::on_every_engine! { tests::each:
-    elections_from_the_beginning,
-    a_proposal_under_a_leader_and_a_crash,
+    concurrent_elections_keep_invariants,
+    proposal_with_rival_and_crash_keeps_invariants,
 }

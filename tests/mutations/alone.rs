@@ -57,7 +57,7 @@ fn shows(row: Row, seed: u64) -> bool {
 }
 
 #[test]
-fn each_checker_alone_finds_the_bug_it_is_there_for() {
+fn each_checker_alone_detects_its_bug() {
     std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
     let mut missed: Vec<&Row> = Vec::new();
     for row in ROWS {

@@ -2,24 +2,24 @@
 
 use consensus_api::mutation::mutate;
 use quorate::Raft;
-use testkit::incarnations::{Failed, Law, Plan, run};
+use testkit::incarnations::{Failed, Plan, Property, run};
 
 use crate::hosted::files::Files;
 
 /// Each property, with a seeded bug that violates it.
-const ROWS: [(Law, &str); 5] = [
-    (Law::Isolation, "node/any-cluster-id"),
-    (Law::Agreement, "node/any-initial-state"),
-    (Law::Agreement, "node/any-given-state"),
-    (Law::Sessions, "node/session-id-is-a-position"),
-    (Law::Progress, "node/founded-without-all"),
+const ROWS: [(Property, &str); 5] = [
+    (Property::Isolation, "node/any-cluster-id"),
+    (Property::Agreement, "node/any-initial-state"),
+    (Property::Agreement, "node/any-given-state"),
+    (Property::Sessions, "node/session-id-is-a-position"),
+    (Property::Progress, "node/founded-without-all"),
 ];
 
 /// Maximum number of seeds per bug.
 const SEEDS: u64 = 100;
 
 /// Runs `seed` with `bug` enabled, and returns the failure.
-pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Law>) -> Option<Failed> {
+pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Property>) -> Option<Failed> {
     let mut plan = Plan::new(seed);
     plan.watched_by = watched_by;
     mutate(Some(bug));
@@ -29,13 +29,14 @@ pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Law>) -> 
 }
 
 #[test]
-fn each_law_of_incarnations_alone_finds_its_bug() {
+fn each_incarnation_property_alone_detects_its_bug() {
     let mut missed = Vec::new();
-    for (law, bug) in ROWS {
-        let shows = |seed: &u64| failure(bug, *seed, Some(law)).is_some_and(|it| it.law == Some(law));
+    for (property, bug) in ROWS {
+        let shows =
+            |seed: &u64| failure(bug, *seed, Some(property)).is_some_and(|it| it.property == Some(property));
         let found = (0..SEEDS).find(shows);
-        println!("{law}: {bug}: {found:?}");
-        missed.extend(found.is_none().then_some((law, bug)));
+        println!("{property}: {bug}: {found:?}");
+        missed.extend(found.is_none().then_some((property, bug)));
     }
     assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");
 }

@@ -41,19 +41,19 @@ const SAMPLE: &[&str] = &[
 ];
 
 #[test]
-fn the_simulator_finds_a_sample_of_seeded_bugs() {
+fn simulator_detects_sample_of_seeded_bugs() {
     std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
     let escaped: Vec<_> =
-        SAMPLE.iter().filter(|name| simulated::hunt(named(name), 1, 100).caught == 0).collect();
+        SAMPLE.iter().filter(|name| simulated::search_seeds(named(name), 1, 100).caught == 0).collect();
     assert!(escaped.is_empty(), "not found in 100 seeds: {escaped:?}");
 }
 
 #[test]
-fn the_catalogue_lists_the_bugs_that_are_in_the_code_and_the_page_shows_each_caught() {
+fn catalogue_matches_code_and_page() {
     let root = tests::root();
     let mut in_code = BTreeSet::new();
-    for folder in ["consensus-api", "raft", "paxos", "node", "storage-file"] {
-        names_in(&root.join(folder).join("src"), &mut in_code);
+    for directory in ["consensus-api", "raft", "paxos", "node", "node/replica", "storage-file"] {
+        names_in(&root.join(directory).join("src"), &mut in_code);
     }
     let listed: BTreeSet<String> = ALL.iter().map(|mutation| mutation.name.to_owned()).collect();
     assert_eq!(in_code, listed, "tests/mutations/catalogue.rs and the code differ");
@@ -66,8 +66,8 @@ fn the_catalogue_lists_the_bugs_that_are_in_the_code_and_the_page_shows_each_cau
     assert!(escaped.is_empty(), "{escaped:?}");
 }
 
-fn names_in(folder: &Path, names: &mut BTreeSet<String>) {
-    for file in fs::read_dir(folder).expect("a folder of sources") {
+fn names_in(directory: &Path, names: &mut BTreeSet<String>) {
+    for file in fs::read_dir(directory).expect("the source directory exists") {
         let path = file.expect("an entry").path();
         if path.is_dir() {
             names_in(&path, names);
@@ -86,6 +86,6 @@ fn names_in(folder: &Path, names: &mut BTreeSet<String>) {
 
 #[test]
 #[ignore = "takes long: runs everything for every bug, and writes docs/dev/seeded-bugs.md"]
-fn the_whole_table() {
+fn full_table_detects_every_bug() {
     table::write();
 }

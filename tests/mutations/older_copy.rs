@@ -10,7 +10,7 @@ mod files;
 const SEEDS: u64 = 60;
 
 #[test]
-fn an_accepted_older_copy_is_found_on_files() {
+fn simulator_on_files_detects_accepted_older_copy() {
     let faults =
         Faults { disk_damage_every_ms: 1000, crash_every_ms: 1000, down_max_ms: 500, ..Faults::none() };
     let property = |seed| {

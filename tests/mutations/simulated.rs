@@ -12,7 +12,7 @@ const STEPS: u64 = 3000;
 
 /// The result of searching for one bug: the seeds that ran, and the seeds that detected the bug.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Hunt {
+pub(crate) struct SearchResult {
     pub(crate) seeds: u64,
     pub(crate) caught: u64,
     /// The first seed that detected the bug, with the engine and the violated property.
@@ -20,11 +20,11 @@ pub(crate) struct Hunt {
 }
 
 /// Runs `least` seeds, and then up to `most` seeds until a seed detects the bug.
-pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
-    let mut hunt = Hunt::default();
-    while hunt.seeds < least || (hunt.caught == 0 && hunt.seeds < most) {
-        let seed = hunt.seeds;
-        hunt.seeds += 1;
+pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchResult {
+    let mut result = SearchResult::default();
+    while result.seeds < least || (result.caught == 0 && result.seeds < most) {
+        let seed = result.seeds;
+        result.seeds += 1;
         let found = if mutation.is_of_groups() {
             shows_on_hosts(mutation, seed)
         } else if mutation.is_of_incarnations() {
@@ -37,11 +37,11 @@ pub(crate) fn hunt(mutation: Mutation, least: u64, most: u64) -> Hunt {
             shows::<Raft>(mutation, seed).or_else(|| shows::<MultiPaxos>(mutation, seed))
         };
         if let Some((engine, property)) = found {
-            hunt.caught += 1;
-            hunt.first.get_or_insert((seed, engine, property));
+            result.caught += 1;
+            result.first.get_or_insert((seed, engine, property));
         }
     }
-    hunt
+    result
 }
 
 /// Runs `seed` in the single-cluster simulator. Returns the engine and the violated property, if the run fails.
@@ -51,19 +51,19 @@ fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, Stri
     let ran = Run::of(plan).go_with::<E>(options::of::<E>(&plan));
     mutate(None);
     let (violation, _) = *ran.err()?;
-    let said =
+    let message =
         if violation.property == "an assertion" { violation.what } else { violation.property.to_owned() };
-    Some((E::NAME.0, said.lines().next().unwrap_or_default().to_owned()))
+    Some((E::NAME.0, message.lines().next().unwrap_or_default().to_owned()))
 }
 
 /// Runs `seed` in the simulator of hosts. Returns the engine and the violated property, if the run fails.
 fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = hosted::failure(mutation.name, seed, None)?;
-    Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))
+    Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |property| property.to_string())))
 }
 
 /// Runs `seed` in the simulation of incarnations. Returns the engine and the violated property, if the run fails.
 fn shows_in_incarnations(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = incarnations::failure(mutation.name, seed, None)?;
-    Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |law| law.to_string())))
+    Some((Raft::NAME.0, failed.property.map_or("an assertion".to_owned(), |property| property.to_string())))
 }

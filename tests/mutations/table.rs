@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use crate::catalogue::{ALL, Mutation};
-use crate::simulated::{Hunt, hunt};
+use crate::simulated::{SearchResult, search_seeds};
 use crate::tested;
 
 pub(crate) const PAGE: &str = "docs/dev/seeded-bugs.md";
@@ -23,17 +23,17 @@ const HEAD: &str = "\
 A test that cannot fail proves nothing. So the code contains bugs that can be switched on, one at a time (`consensus_api::mutation`;
 ordinary builds contain none of them), and each must be caught by at least one layer of the [tests](testing.md).
 
-* *Simulator*: in how many of so many seeds of 3,000 events the bug was caught; and the first seed, engine and property that caught it. Bugs
+* *Simulator*: the number of seeds, of 3,000 events each, that caught the bug; and the first seed, engine and property that caught it. Bugs
   that need several groups are looked for by the [simulator of hosts](testing.md#hosts-with-many-groups), on Raft. So are bugs that need
   [several incarnations](testing.md#incarnations).
 * *Tests*: how many tests of the crate with the bug fail. For a bug of the host, how many [incidents of groups](incidents.md#many-groups-in-one-process).
 
 The simulator misses most bugs of leases, though it asks at every step whether a leader that has been succeeded would still answer from its
-lease. They need several rare events within a tenth of a second, such as a voter that restarts, and a candidate that cannot hear the leader and asks this voter
+lease. They need several rare events within a tenth of a second, such as a voter that restarts, and a candidate that is partitioned from the leader and asks this voter
 before the leader reaches it again. Tests of the protocol stage them.
 
 The [store for coordination](testing.md#the-store-for-coordination) has bugs of its own, which only its unit tests can switch on.
-[Their table](../../extensions/coordination/src/tests/bugs.rs) names the law that catches each.
+[Their table](../../extensions/coordination/src/tests/bugs.rs) names the property that catches each.
 
 A program writes this page. Run it after a change of the catalogue (`tests/mutations/catalogue.rs`):
 
@@ -92,16 +92,16 @@ fn row(bug: Mutation) -> String {
     let (least, most) = if bug.part() == "file" { (0, 0) } else { (SEEDS, SEEDS_MAX) };
     let most = std::env::var("QUORATE_SEEDS")
         .ok()
-        .and_then(|told| told.parse().ok())
-        .map_or(most, |told| most.min(told));
-    let Hunt { seeds, caught, first } = hunt(bug, least.min(most), most);
+        .and_then(|configured| configured.parse().ok())
+        .map_or(most, |configured| most.min(configured));
+    let SearchResult { seeds, caught, first } = search_seeds(bug, least.min(most), most);
     let simulated = match (seeds, caught) {
         (0, _) => "–".to_owned(),
         (seeds, 0) => format!("none of {seeds}"),
         (seeds, caught) => format!("{caught} of {seeds}"),
     };
-    let spoke = first.map_or(String::new(), |(seed, engine, said)| {
-        format!("seed {seed}, {engine}: {}", said.replace('|', "/"))
+    let detected_by = first.map_or(String::new(), |(seed, engine, message)| {
+        format!("seed {seed}, {engine}: {}", message.replace('|', "/"))
     });
     let mut tests = String::new();
     for (layer, suite) in tested::suites(bug.part()) {
@@ -112,7 +112,7 @@ fn row(bug: Mutation) -> String {
         let comma = if tests.is_empty() { "" } else { ", " };
         let _ = write!(tests, "{comma}{layer}: {failing}");
     }
-    format!("| `{}` | {} | {simulated} | {spoke} | {tests} |\n", bug.name, bug.what)
+    format!("| `{}` | {} | {simulated} | {detected_by} | {tests} |\n", bug.name, bug.what)
 }
 
 /// Parses the rows of the page: each bug's name, and whether any layer detected the bug.

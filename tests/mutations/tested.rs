@@ -67,10 +67,10 @@ pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
         command.env("QUORATE_MUTATION", name);
     }
     let mut child = command.spawn().expect("cargo runs");
-    let mut said = child.stdout.take().expect("it is piped");
+    let mut message = child.stdout.take().expect("it is piped");
     let reader = thread::spawn(move || {
         let mut text = String::new();
-        said.read_to_string(&mut text).map(|_| text)
+        message.read_to_string(&mut text).map(|_| text)
     });
     let begin = Instant::now();
     while child.try_wait().expect("it can be waited for").is_none() {
@@ -80,7 +80,7 @@ pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
         }
         thread::sleep(Duration::from_millis(50));
     }
-    let text = reader.join().expect("it only reads").expect("cargo speaks UTF-8");
+    let text = reader.join().expect("it only reads").expect("cargo's output is UTF-8");
     let results = text.lines().filter(|line| line.starts_with("test result:"));
     let failed = |line: &str| {
         line.split_once(" failed").and_then(|(before, _)| before.rsplit(' ').next()?.parse::<u64>().ok())

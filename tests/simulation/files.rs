@@ -11,10 +11,10 @@ use storage_file::{FileLog, FileLogOptions};
 use testkit::Random;
 use testkit::simulator::{DiskFault, Medium};
 
-const FOLDER: &str = "/log";
+const DIRECTORY: &str = "/log";
 const SECTOR_BYTES: usize = 512;
 /// Upper bound on the free space of a disk that stays full: 2 segments.
-const LITTLE_ROOM_BYTES: u64 = 32 << 10;
+const FREE_BYTES_MAX: u64 = 32 << 10;
 /// Maximum number of writes that fail on a disk that stays full. The writes are some time apart.
 const REFUSALS_MAX: u64 = 40;
 
@@ -44,17 +44,17 @@ impl Files {
     }
 
     /// Corrupts a random position in the used part of a random segment.
-    fn damage(&self, fault: DiskFault, chance: &mut Random) -> bool {
-        let names = self.disk.names(FOLDER);
+    fn damage(&self, fault: DiskFault, rng: &mut Random) -> bool {
+        let names = self.disk.names(DIRECTORY);
         let logs: Vec<&String> =
             names.iter().filter(|name| name.split_once('.').is_some_and(|(_, kind)| kind == "wal")).collect();
-        let Some(name) = chance.pick(&logs) else { return false };
-        let file = format!("{FOLDER}/{name}");
+        let Some(name) = rng.pick(&logs) else { return false };
+        let file = format!("{DIRECTORY}/{name}");
         let Some(used) = self.disk.bytes(&file).and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0))
         else {
             return false;
         };
-        let at = chance.below(used as u64 + 1) as usize;
+        let at = rng.below(used as u64 + 1) as usize;
         self.disk.damage(file, |bytes| {
             if fault == DiskFault::FlippedBit {
                 bytes[at] ^= 1 << (at % 8);
@@ -67,15 +67,15 @@ impl Files {
         true
     }
 
-    fn fails_soon(&self, kind: ErrorKind, chance: &mut Random) {
-        let fail_at = Some((self.disk.counts().operations + 1 + chance.below(4), kind));
+    fn fails_soon(&self, kind: ErrorKind, rng: &mut Random) {
+        let fail_at = Some((self.disk.counts().operations + 1 + rng.below(4), kind));
         self.disk.set_faults(Faults { fail_at, ..Faults::default() });
     }
 }
 
 impl fmt::Debug for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Files").field(&self.disk.names(FOLDER)).finish()
+        f.debug_tuple("Files").field(&self.disk.names(DIRECTORY)).finish()
     }
 }
 
@@ -84,10 +84,10 @@ impl Medium for Files {
 
     fn open(&mut self) -> Result<FileLog, StorageError> {
         // A copy can be detected only once the log has written its `PLACE` file.
-        if self.disk.names(FOLDER).iter().any(|name| name == "PLACE") {
+        if self.disk.names(DIRECTORY).iter().any(|name| name == "PLACE") {
             self.older = Some(self.disk.copied(self.disk.counts().operations));
         }
-        FileLog::open_in(self.plan.over(self.disk.folder(FOLDER)), options())
+        FileLog::open_in(self.plan.over(self.disk.folder(DIRECTORY)), options())
     }
 
     fn let_power_fail_after(&mut self, operations: u64) {
@@ -103,23 +103,23 @@ impl Medium for Files {
         self.disk.kill();
     }
 
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         match fault {
-            DiskFault::Error => self.fails_soon(ErrorKind::Other, chance),
-            DiskFault::Full => self.fails_soon(ErrorKind::StorageFull, chance),
+            DiskFault::Error => self.fails_soon(ErrorKind::Other, rng),
+            DiskFault::Full => self.fails_soon(ErrorKind::StorageFull, rng),
             DiskFault::FailedRead => {
-                self.plan.fail(Operation::Read, 1 + chance.below(4), Failure::Error(ErrorKind::Other));
+                self.plan.fail(Operation::Read, 1 + rng.below(4), Failure::Error(ErrorKind::Other));
             }
             DiskFault::ShortWrite => {
-                self.plan.fail(Operation::Write, 1 + chance.below(4), Failure::ShortWrite(ErrorKind::Other));
+                self.plan.fail(Operation::Write, 1 + rng.below(4), Failure::ShortWrite(ErrorKind::Other));
             }
             DiskFault::StaysFull => {
-                let refusals = 1 + chance.below(REFUSALS_MAX);
-                self.plan.set_room_for_a_while(chance.below(LITTLE_ROOM_BYTES), refusals);
+                let refusals = 1 + rng.below(REFUSALS_MAX);
+                self.plan.set_room_for_a_while(rng.below(FREE_BYTES_MAX), refusals);
             }
-            DiskFault::FlippedBit | DiskFault::ZeroedSector => return self.damage(fault, chance),
+            DiskFault::FlippedBit | DiskFault::ZeroedSector => return self.damage(fault, rng),
             DiskFault::RolledBack => return self.roll_back(),
-            DiskFault::Wiped => *self = Self::new(chance.next()),
+            DiskFault::Wiped => *self = Self::new(rng.next()),
         }
         true
     }

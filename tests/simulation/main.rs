@@ -84,10 +84,10 @@ fn sample<E: Engine>() {
         E::NAME
     );
     let absent = lacks(&counts);
-    assert!(absent.is_empty(), "never happened, so nothing was shown of it: {absent:?}");
+    assert!(absent.is_empty(), "coverage marks without a hit: {absent:?}");
 }
 
-fn same_seed_same_run<E: Engine>() {
+fn same_seed_gives_same_trace<E: Engine>() {
     for seed in 0..10 {
         let (one, two) = (in_model::<E>(&plan(seed, 2000)), in_model::<E>(&plan(seed, 2000)));
         assert_eq!((one.trace, one.steps, one.checks), (two.trace, two.steps, two.checks), "seed {seed}");
@@ -97,7 +97,7 @@ fn same_seed_same_run<E: Engine>() {
 }
 
 /// Long downtimes and frequent compaction force returning nodes to install snapshots.
-fn snapshots_reach_those_who_were_away<E: Engine>() {
+fn node_after_long_downtime_restores_snapshot<E: Engine>() {
     let faults = Faults {
         snapshot_every_entries: 5,
         crash_every_ms: 3000,
@@ -110,21 +110,21 @@ fn snapshots_reach_those_who_were_away<E: Engine>() {
         let report = in_model::<E>(&Plan { seed, steps: 6000, nodes: Some(3), faults: Some(faults) });
         report.counts.get("snapshots restored").copied().unwrap_or_default()
     };
-    assert!((0..15).map(restored).sum::<u64>() > 0, "no snapshot was ever needed: the test shows nothing");
+    assert!((0..15).map(restored).sum::<u64>() > 0, "no snapshot was ever needed: the test is vacuous");
 }
 
 /// Corruption after a clean shutdown must be detected, even if an I/O error was pending at the shutdown.
-fn damage_after_an_orderly_end_is_refused<E: Engine>() {
+fn corruption_after_clean_shutdown_is_refused<E: Engine>() {
     let faults = Faults { disk_error_every_ms: 300, disk_damage_every_ms: 1000, ..Faults::none() };
     let refused = |seed| {
         let report = on_files::<E>(&Plan { seed, steps: 1500, nodes: Some(3), faults: Some(faults) });
         report.counts.get("damaged disks refused").copied().unwrap_or_default()
     };
-    assert!((0..20).map(refused).sum::<u64>() > 0, "nothing was ever refused: the test shows nothing");
+    assert!((0..20).map(refused).sum::<u64>() > 0, "nothing was ever refused: the test is vacuous");
 }
 
 /// Without faults, every request has a known outcome.
-fn on_a_healthy_cluster_no_outcome_is_unknown<E: Engine>() {
+fn healthy_cluster_has_no_unknown_outcome<E: Engine>() {
     let mut faults = Faults::none();
     faults.network.delay_max_us = faults.network.delay_min_us; // forwarded requests keep their order
     for seed in 0..8 {
@@ -137,8 +137,8 @@ fn on_a_healthy_cluster_no_outcome_is_unknown<E: Engine>() {
 
 tests::on_every_engine! { tests::each:
     #[ignore = "takes long"] sample,
-    #[ignore = "takes long"] same_seed_same_run,
-    #[ignore = "takes long"] snapshots_reach_those_who_were_away,
-    #[ignore = "takes long"] damage_after_an_orderly_end_is_refused,
-    #[ignore = "takes long"] on_a_healthy_cluster_no_outcome_is_unknown,
+    #[ignore = "takes long"] same_seed_gives_same_trace,
+    #[ignore = "takes long"] node_after_long_downtime_restores_snapshot,
+    #[ignore = "takes long"] corruption_after_clean_shutdown_is_refused,
+    #[ignore = "takes long"] healthy_cluster_has_no_unknown_outcome,
 }

@@ -10,14 +10,14 @@ use testkit::simulator::Plan;
 /// Returns a function that gives the engine options of each node for `plan`.
 pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
     let faults = plan.faults();
-    let mut chance = Random::new(plan.seed).stream("engine options", 0);
+    let mut rng = Random::new(plan.seed).stream("engine options", 0);
     // Leases need the same timing on all members, and a bound on clock drift.
     let lease_drift_ppm_max = (faults.retime_one_in == 0).then_some(faults.drift_max_permille as u32 * 1000);
-    let priorities = if chance.one_in(3) { 3 } else { 1 };
+    let priorities = if rng.one_in(3) { 3 } else { 1 };
     let window = [4, 32, 1024][Random::new(plan.seed).stream("window", 0).below(3) as usize];
     move |_| {
         let mut options = E::Options::default();
-        let priority = chance.below(priorities) as u8;
+        let priority = rng.below(priorities) as u8;
         set(&mut options, lease_drift_ppm_max, priority, window);
         options
     }

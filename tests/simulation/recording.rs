@@ -16,7 +16,7 @@ fn recorded(seed: u64, events_max: usize) -> (Run, testkit::simulator::Report) {
 
 #[test]
 #[ignore = "takes long"]
-fn recording_changes_nothing_of_a_run() {
+fn recording_leaves_run_unchanged() {
     for seed in 0..4 {
         let plan = Plan { seed, steps: 5_000, nodes: Some(3), faults: None };
         let plain = testkit::simulator::run::<Raft>(plan).unwrap();
@@ -27,7 +27,7 @@ fn recording_changes_nothing_of_a_run() {
 }
 
 #[test]
-fn a_recording_has_every_message_and_what_became_of_it() {
+fn recording_contains_every_send_and_drop() {
     let (run, report) = recorded(1, usize::MAX);
     let recording = run.recorded.unwrap();
     assert_eq!(recording.left_out(), 0);
@@ -41,7 +41,7 @@ fn a_recording_has_every_message_and_what_became_of_it() {
 }
 
 /// JavaScript helpers that simulate a user's clicks and keystrokes.
-const HANDS: &str = r#"
+const USER_ACTIONS: &str = r#"
     const $ = (id) => document.getElementById(id);
     const text = (id) => $(id).textContent;
     const click = (id) => $(id).click();
@@ -51,11 +51,11 @@ const HANDS: &str = r#"
 "#;
 
 fn run(browser: &mut Browser, recording: &Recording, script: &str) -> Value {
-    browser.run(&recording.page(), &format!("{HANDS}{script}"))
+    browser.run(&recording.page(), &format!("{USER_ACTIONS}{script}"))
 }
 
 #[test]
-fn the_page_opens_at_the_broken_rule_and_text_stays_text() {
+fn page_opens_at_violation_and_escapes_text() {
     let test = "the_page_opens_at_the_broken_rule_and_text_stays_text";
     let Some(mut browser) = Browser::start(test) else { return };
     let hostile = "</script><img src=x onerror=alert(1)><!-- & entry #7 \u{2028}";
@@ -77,7 +77,7 @@ fn the_page_opens_at_the_broken_rule_and_text_stays_text() {
 }
 
 #[test]
-fn a_run_can_be_walked_through_and_filtered() {
+fn page_supports_navigation_and_filters() {
     let Some(mut browser) = Browser::start("a_run_can_be_walked_through_and_filtered") else { return };
     let (run_, _) = recorded(1, 20_000);
     let recording = run_.recorded.unwrap();

@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Index, NodeId};
 
-use super::{Checked, Essence, require};
+use super::{Checked, Fingerprint, require};
 
 pub(super) const NAME: &str = "agreement";
 
 /// The entry at each index, from the first node that applied it.
 #[derive(Debug, Default)]
 pub(super) struct Agreement {
-    entries: BTreeMap<Index, (NodeId, Essence)>,
+    entries: BTreeMap<Index, (NodeId, Fingerprint)>,
 }
 
 impl Agreement {
-    pub(super) fn applied(&mut self, node: NodeId, index: Index, essence: Essence) -> Checked {
-        let (first, known) = *self.entries.entry(index).or_insert((node, essence));
-        require(known == essence, "what is committed never changes", || {
-            format!("entry {index} is {known:x?} on node {first} and {essence:x?} on node {node}")
+    pub(super) fn applied(&mut self, node: NodeId, index: Index, fingerprint: Fingerprint) -> Checked {
+        let (first, known) = *self.entries.entry(index).or_insert((node, fingerprint));
+        require(known == fingerprint, "what is committed never changes", || {
+            format!("entry {index} is {known:x?} on node {first} and {fingerprint:x?} on node {node}")
         })
     }
 }

@@ -10,32 +10,32 @@ pub(super) const NAME: &str = "bounds";
 /// Bytes by which the cache may exceed its budget, for entries that a slow disk has not stored yet.
 const IN_MEMORY_ONLY_BYTES_MAX: usize = 128 << 10;
 /// Maximum number of warnings that a replica keeps for the operator.
-const NOTES_MAX: usize = 64;
+const WARNINGS_MAX: usize = 64;
 
 pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     let Some(running) = &member.running else { return Ok(()) };
     let (config, replica) = (&member.config, &running.replica);
     let caches = |index| replica.caches(index);
     let catches_up = catches_up(replica.standing(), member.disk.outline(), caches);
-    let on_its_way = if catches_up { config.inflight_bytes_max } else { 0 };
-    let cached_max = 2 * config.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + on_its_way;
+    let in_flight = if catches_up { config.inflight_bytes_max } else { 0 };
+    let cached_max = 2 * config.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + in_flight;
     let (id, cached, notes) = (member.id, replica.cached_bytes(), replica.notes().len());
     require(cached <= cached_max, "memory keeps to its budget", || {
         format!("node {id}: {cached} bytes of entries in memory, at most {cached_max}")
     })?;
-    let handed_over = running.apply_bytes();
-    require(handed_over < config.apply_bytes_max, "work for the state machine keeps to its budget", || {
-        format!("node {id}: {handed_over} bytes wait to be applied")
+    let queued = running.apply_bytes();
+    require(queued < config.apply_bytes_max, "work for the state machine keeps to its budget", || {
+        format!("node {id}: {queued} bytes wait to be applied")
     })?;
-    require(notes <= NOTES_MAX, "notes keep to their budget", || format!("node {id}: {notes}"))
+    require(notes <= WARNINGS_MAX, "notes keep to their budget", || format!("node {id}: {notes}"))
 }
 
 /// Returns whether a node holds entries in memory that its disk lacks, at the end of its log or in holes. Entries from a leader stay in
 /// memory until they are durable.
-fn catches_up(standing: EngineStatus, held: &LogSummary, caches: impl Fn(Index) -> bool) -> bool {
+fn catches_up(status: EngineStatus, held: &LogSummary, caches: impl Fn(Index) -> bool) -> bool {
     let start = held.snapshot.as_ref().map_or(held.compacted, |mark| mark.index.max(held.compacted));
     let hole = held.first_hole(start.next());
-    standing.last > held.last() || hole <= standing.commit || hole < held.last() && caches(hole)
+    status.last > held.last() || hole <= status.commit || hole < held.last() && caches(hole)
 }
 
 #[cfg(test)]
@@ -56,26 +56,26 @@ mod tests {
         outline
     }
 
-    fn standing(commit: u64, last: u64) -> EngineStatus {
+    fn status(commit: u64, last: u64) -> EngineStatus {
         let (role, generation, leader) = (Role::Follower, GENERATION, None);
         EngineStatus { role, generation, leader, commit: Index(commit), last: Index(last) }
     }
 
     #[test]
-    fn a_node_whose_disk_holds_its_log_gets_no_extra_budget() {
+    fn node_with_durable_log_is_not_catching_up() {
         let all = |_| true;
-        assert!(!catches_up(standing(5, 5), &held(0, &[1, 2, 3, 4, 5]), all));
-        assert!(!catches_up(standing(5, 5), &held(3, &[4, 5]), all), "a snapshot holds the rest");
-        assert!(!catches_up(standing(3, 3), &held(3, &[]), all), "a snapshot alone");
-        assert!(!catches_up(standing(2, 5), &held(0, &[1, 2, 5]), |_| false), "a hole in memory, too");
+        assert!(!catches_up(status(5, 5), &held(0, &[1, 2, 3, 4, 5]), all));
+        assert!(!catches_up(status(5, 5), &held(3, &[4, 5]), all), "a snapshot holds the rest");
+        assert!(!catches_up(status(3, 3), &held(3, &[]), all), "a snapshot alone");
+        assert!(!catches_up(status(2, 5), &held(0, &[1, 2, 5]), |_| false), "a hole in memory, too");
     }
 
     #[test]
-    fn a_node_whose_memory_holds_more_than_its_disk_is_catching_up() {
+    fn node_with_entries_only_in_memory_is_catching_up() {
         let none = |_| false;
-        assert!(catches_up(standing(3, 5), &held(0, &[1, 2, 3]), none), "at the end");
-        assert!(catches_up(standing(5, 5), &held(0, &[1, 2, 5]), none), "in a hole that is chosen");
-        assert!(catches_up(standing(2, 5), &held(0, &[1, 2, 5]), |at| at == Index(3)), "in any hole");
-        assert!(catches_up(standing(5, 6), &held(2, &[4, 5, 6]), none), "between a snapshot and the log");
+        assert!(catches_up(status(3, 5), &held(0, &[1, 2, 3]), none), "at the end");
+        assert!(catches_up(status(5, 5), &held(0, &[1, 2, 5]), none), "in a hole that is chosen");
+        assert!(catches_up(status(2, 5), &held(0, &[1, 2, 5]), |at| at == Index(3)), "in any hole");
+        assert!(catches_up(status(5, 6), &held(2, &[4, 5, 6]), none), "between a snapshot and the log");
     }
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus_api::{Engine, EntryKind, Generation, Index, Membership, NodeId};
 
 use super::memberships::decides;
-use super::{Checked, Essence, require};
-use crate::cluster::{Member, essence};
+use super::{Checked, Fingerprint, require};
+use crate::cluster::{Member, fingerprint};
 
 pub(super) const NAME: &str = "chosen";
 
@@ -17,21 +17,21 @@ pub(super) const NAME: &str = "chosen";
 #[derive(Debug, Default)]
 pub(super) struct Chosen {
     accepted: BTreeMap<(Index, Generation), BTreeSet<NodeId>>,
-    values: BTreeMap<Index, (Generation, Essence)>,
-    looked: BTreeMap<NodeId, Index>,
+    values: BTreeMap<Index, (Generation, Fingerprint)>,
+    checked: BTreeMap<NodeId, Index>,
     memberships: BTreeMap<Index, Membership>,
 }
 
 impl Chosen {
     /// Makes the next check cover the whole log of `node`, whose disk was replaced.
     pub(super) fn wiped(&mut self, node: NodeId) {
-        self.looked.remove(&node);
+        self.checked.remove(&node);
     }
 
     pub(super) fn written<E: Engine>(&mut self, initial_members: &Membership, member: &Member<E>) -> Checked {
         let commit = member.engine().map_or(Index::ZERO, |engine| engine.standing().commit);
         // Slots that this member knew to be chosen cannot change on its disk, and were checked earlier.
-        let from = self.looked.insert(member.id, commit).unwrap_or_default();
+        let from = self.checked.insert(member.id, commit).unwrap_or_default();
         for (index, entry) in member.disk.image().entries().range(from.next()..) {
             let by = self.accepted.entry((*index, entry.generation)).or_default();
             let newest = self.memberships.range(..*index).next_back();
@@ -44,7 +44,7 @@ impl Chosen {
             {
                 self.memberships.insert(*index, chosen);
             }
-            let found = (entry.generation, essence(entry));
+            let found = (entry.generation, fingerprint(entry));
             let first = *self.values.entry(*index).or_insert(found);
             require(first.1 == found.1, "one value per slot", || {
                 format!("slot {index}: {first:x?} and {found:x?} were chosen")

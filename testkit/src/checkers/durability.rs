@@ -3,7 +3,7 @@
 use consensus_api::{Engine, Index};
 
 use super::memberships::Memberships;
-use super::{Checked, Essence, require};
+use super::{Checked, Fingerprint, require};
 use crate::cluster::Member;
 
 pub(super) const NAME: &str = "durability";
@@ -14,11 +14,11 @@ pub(super) fn applied<E: Engine>(
     members: &[Member<E>],
     member: &Member<E>,
     index: Index,
-    essence: Essence,
+    fingerprint: Fingerprint,
 ) -> Checked {
-    let holds = member.holds(index, essence);
+    let holds = member.holds(index, fingerprint);
     if !holds && member.config.apply_ahead_bytes_max > 0 {
-        return acknowledged(memberships, members, index, essence);
+        return acknowledged(memberships, members, index, fingerprint);
     }
     require(holds, "applied only once durable", || {
         format!("node {} applies entry {index}, which its disk lacks", member.id)
@@ -30,10 +30,10 @@ pub(super) fn acknowledged<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
     index: Index,
-    essence: Essence,
+    fingerprint: Fingerprint,
 ) -> Checked {
     let held: Vec<_> =
-        members.iter().filter(|member| member.has_held(index, essence)).map(|member| member.id).collect();
+        members.iter().filter(|member| member.has_held(index, fingerprint)).map(|member| member.id).collect();
     let is_held = memberships.quorum_holds(members, index, |node| held.contains(&node));
     require(is_held, "durable on a quorum before it is acknowledged", || {
         format!("entry {index} is only on the disks of {held:?}")

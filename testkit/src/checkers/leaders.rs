@@ -16,9 +16,9 @@ pub(super) struct Leaders {
 
 impl Leaders {
     /// Checks a node after a step. If `by_round`, leaders must be unique per round, and not only per generation.
-    pub(super) fn stepped(&mut self, node: NodeId, standing: EngineStatus, by_round: bool) -> Checked {
-        let generation = standing.generation;
-        if standing.role != Role::Leader {
+    pub(super) fn stepped(&mut self, node: NodeId, status: EngineStatus, by_round: bool) -> Checked {
+        let generation = status.generation;
+        if status.role != Role::Leader {
             return Ok(());
         }
         self.of.insert(generation, node);

@@ -14,7 +14,7 @@ pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64
     let mut asked = 0;
     for member in succeeded {
         asked += 1;
-        require(!answers_alone(member, now), "nobody answers out of a lease once another leads", || {
+        require(!serves_locally(member, now), "nobody answers out of a lease once another leads", || {
             format!("node {} does though another leads: {newest:?}", member.id)
         })?;
     }
@@ -23,11 +23,11 @@ pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64
 
 /// Returns the member's generation if the member considers itself the leader.
 fn leads<E: Engine>(member: &Member<E>) -> Option<Generation> {
-    let standing = member.engine()?.standing();
-    (standing.role == Role::Leader).then_some(standing.generation)
+    let status = member.engine()?.standing();
+    (status.role == Role::Leader).then_some(status.generation)
 }
 
-fn answers_alone<E: Engine>(member: &Member<E>, now: Time) -> bool {
+fn serves_locally<E: Engine>(member: &Member<E>, now: Time) -> bool {
     let Some(mut engine) = member.engine().cloned() else { return false };
     let mut effects = Effects::new();
     engine.step(member.local(now), Event::LeaseRead(ReadId::default()), &mut effects);

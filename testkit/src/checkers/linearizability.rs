@@ -10,12 +10,12 @@ use crate::linearizability::{Call, check};
 pub(super) const NAME: &str = "linearizability";
 
 pub(super) fn ended(history: &History) -> Checked {
-    by_witness(history)?;
-    by_sight(history)
+    check_by_position(history)?;
+    check_by_value(history)
 }
 
 /// Returns the rank of an operation in the total order. Writes get odd ranks, and reads get the even ranks between them.
-fn place(operation: &Operation) -> Option<u64> {
+fn rank(operation: &Operation) -> Option<u64> {
     match operation.result {
         Outcome::Wrote((_, _, before)) => Some(2 * before + 1),
         Outcome::Read { seen, .. } if operation.kind.is_linearizable_read() => Some(2 * seen),
@@ -24,29 +24,29 @@ fn place(operation: &Operation) -> Option<u64> {
 }
 
 /// Checks that an operation that completed before another operation began precedes it in the total order.
-fn by_witness(history: &History) -> Checked {
+fn check_by_position(history: &History) -> Checked {
     let mut asked: Vec<_> =
-        history.operations().filter_map(|(op, it)| Some((it.invoked, place(it)?, op))).collect();
+        history.operations().filter_map(|(op, it)| Some((it.invoked, rank(it)?, op))).collect();
     let mut answered: Vec<_> =
-        history.operations().filter_map(|(op, it)| Some((it.answered?, place(it)?, op))).collect();
+        history.operations().filter_map(|(op, it)| Some((it.answered?, rank(it)?, op))).collect();
     asked.sort_unstable();
     answered.sort_unstable();
     let mut answered = answered.into_iter().peekable();
     let mut newest = (0, 0);
-    for (invoked, place, op) in asked {
+    for (invoked, rank, op) in asked {
         while let Some((_, before, earlier)) = answered.next_if(|(time, _, _)| *time < invoked) {
             newest = newest.max((before, earlier));
         }
         let (before, earlier) = newest;
-        require(place >= before, "linearizable", || {
-            format!("operation {op} is at {place}, though {earlier} at {before} was answered before")
+        require(rank >= before, "linearizable", || {
+            format!("operation {op} is at {rank}, though {earlier} at {before} was answered before")
         })?;
     }
     Ok(())
 }
 
 /// Checks that each key behaves like a linearizable register.
-fn by_sight(history: &History) -> Checked {
+fn check_by_value(history: &History) -> Checked {
     let mut keys: BTreeMap<u64, Vec<Call>> = BTreeMap::new();
     for (op, operation) in history.operations() {
         let (from, upto) = (operation.invoked.0, operation.answered.map(|time| time.0));

@@ -8,9 +8,9 @@ use crate::cluster::{Member, Violation};
 pub(crate) const NAME: &str = "log time";
 
 /// Maximum skew of a wall clock that counts as correct. It equals the largest skew of clocks that do not jump.
-const RIGHT_MS: u64 = 5_000;
+const CORRECT_SKEW_MS_MAX: u64 = 5_000;
 /// Further error that is allowed for log time: clock reports are delayed or lost, and monotonic clocks drift.
-const LATE_MS: u64 = 5_000;
+const EXTRA_ERROR_MS_MAX: u64 = 5_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
@@ -33,7 +33,7 @@ impl LogTimes {
         let real = Member::<E>::real(now);
         let off = |shown: LogTime| shown.0.abs_diff(real.0);
         let Some(engine) = member.engine() else { return Ok(0) };
-        let right = |node| members.iter().any(|it| it.id == node && off(it.wall(now)) <= RIGHT_MS);
+        let right = |node| members.iter().any(|it| it.id == node && off(it.wall(now)) <= CORRECT_SKEW_MS_MAX);
         self.was_lost |= !engine.membership().quorum_holds(right);
         let Some(time) = member.log_time(now) else {
             let runs = |node| members.iter().any(|it| it.id == node && it.engine().is_some());
@@ -43,7 +43,8 @@ impl LogTimes {
             return Ok(0);
         };
         self.has_begun = true;
-        let is_real = off(time) <= RIGHT_MS + LATE_MS || self.may_be_late && time < real;
+        let is_real =
+            off(time) <= CORRECT_SKEW_MS_MAX + EXTRA_ERROR_MS_MAX || self.may_be_late && time < real;
         require(self.was_lost || is_real, "log time is real time", || {
             format!("node {} goes by {time:?} at {real:?}, and most clocks are right", member.id)
         })?;

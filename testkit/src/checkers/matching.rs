@@ -5,32 +5,32 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Engine, Generation, Index, NodeId, Run};
 
-use super::{Checked, Essence, require};
-use crate::cluster::{Image, Member, essence};
+use super::{Checked, Fingerprint, require};
+use crate::cluster::{Image, Member, fingerprint};
 
 pub(super) const NAME: &str = "matching";
 
 /// For each index and generation: the first entry seen, the generation of its predecessor, and the node that had it.
 #[derive(Debug, Default)]
 pub(super) struct Matching {
-    seen: BTreeMap<(Index, Generation), (Essence, Option<Generation>, NodeId)>,
+    seen: BTreeMap<(Index, Generation), (Fingerprint, Option<Generation>, NodeId)>,
     /// The runs of equal generations on each disk at its last check.
-    looked: BTreeMap<NodeId, Vec<Run>>,
+    checked: BTreeMap<NodeId, Vec<Run>>,
 }
 
 impl Matching {
     /// Makes the next check cover the whole log of `node`, whose disk was replaced.
     pub(super) fn wiped(&mut self, node: NodeId) {
-        self.looked.remove(&node);
+        self.checked.remove(&node);
     }
 
     pub(super) fn written<E: Engine>(&mut self, member: &Member<E>, holes: bool) -> Checked {
-        self.look(member.id, member.disk.image(), holes)
+        self.check_new(member.id, member.disk.image(), holes)
     }
 
-    fn look(&mut self, node: NodeId, image: &Image, holes: bool) -> Checked {
+    fn check_new(&mut self, node: NodeId, image: &Image, holes: bool) -> Checked {
         let runs = image.outline().runs().to_vec();
-        let before = self.looked.insert(node, runs.clone()).unwrap_or_default();
+        let before = self.checked.insert(node, runs.clone()).unwrap_or_default();
         // Unchanged runs were checked earlier.
         let changed = runs.iter().zip(&before).find(|(new, old)| new != old);
         let from = match changed {
@@ -42,7 +42,7 @@ impl Matching {
         };
         for (index, entry) in image.entries().range(from..) {
             let behind = image.outline().generation_at(index.prev()).filter(|_| !holes);
-            let found = (essence(entry), behind, node);
+            let found = (fingerprint(entry), behind, node);
             let first = *self.seen.entry((*index, entry.generation)).or_insert(found);
             let matches =
                 first.0 == found.0 && (first.1 == found.1 || first.1.is_none() || found.1.is_none());
@@ -79,44 +79,44 @@ mod tests {
         }
     }
 
-    fn looked(disks: &[Image], holes: bool) -> Checked {
+    fn checked(disks: &[Image], holes: bool) -> Checked {
         let mut matching = Matching::default();
-        disks.iter().zip(1..).try_for_each(|(disk, node)| matching.look(NodeId(node), disk, holes))
+        disks.iter().zip(1..).try_for_each(|(disk, node)| matching.check_new(NodeId(node), disk, holes))
     }
 
     #[test]
-    fn logs_that_agree_wherever_they_meet_are_good() {
+    fn logs_agreeing_on_common_entries_pass() {
         let (one, two) =
             (disk(&[(1, 1, b"a"), (2, 1, b"b"), (3, 3, b"c")]), disk(&[(1, 1, b"a"), (2, 2, b"x")]));
-        assert_eq!(looked(&[one, two], false), Ok(()), "apart where their rounds are");
+        assert_eq!(checked(&[one, two], false), Ok(()), "apart where their rounds are");
         let (whole, holed) = (disk(&[(1, 1, b"a"), (2, 1, b"b")]), disk(&[(2, 1, b"b")]));
-        assert_eq!(looked(&[whole, holed], true), Ok(()));
+        assert_eq!(checked(&[whole, holed], true), Ok(()));
     }
 
     #[test]
-    fn another_entry_of_the_same_index_and_round_is_found() {
+    fn different_entries_at_same_index_and_round_fail() {
         let (one, two) = (disk(&[(1, 1, b"a"), (2, 1, b"b")]), disk(&[(1, 1, b"a"), (2, 1, b"x")]));
-        assert!(looked(&[one.clone(), two.clone()], false).is_err());
-        assert!(looked(&[one, two], true).is_err(), "with holes or without");
+        assert!(checked(&[one.clone(), two.clone()], false).is_err());
+        assert!(checked(&[one, two], true).is_err(), "with holes or without");
     }
 
     /// The follower kept a conflicting entry, and appended the leader's next entry after it.
     #[test]
-    fn the_same_entry_behind_another_one_is_found_where_logs_have_no_holes() {
+    fn different_predecessors_without_holes_fail() {
         let disks = [disk(&[(1, 2, b"a"), (2, 2, b"b")]), disk(&[(1, 1, b"x"), (2, 2, b"b")])];
-        assert!(looked(&disks, false).is_err());
-        assert_eq!(looked(&disks, true), Ok(()), "a slot's ballot says nothing of the one before");
+        assert!(checked(&disks, false).is_err());
+        assert_eq!(checked(&disks, true), Ok(()), "a slot's ballot does not determine the previous slot");
     }
 
     #[test]
-    fn what_is_added_to_a_disk_is_looked_at_and_so_is_a_disk_in_its_place() {
+    fn appended_entries_and_replaced_disks_are_checked() {
         let (mut matching, mut one) = (Matching::default(), disk(&[(1, 1, b"a")]));
         let grown = disk(&[(1, 1, b"a"), (2, 1, b"b")]);
-        matching.look(NodeId(1), &one, false).expect("it is the first");
-        matching.look(NodeId(2), &grown, false).expect("they agree");
+        matching.check_new(NodeId(1), &one, false).expect("it is the first");
+        matching.check_new(NodeId(2), &grown, false).expect("they agree");
         add(&mut one, &[(2, 1, b"x")]);
-        assert!(matching.look(NodeId(1), &one, false).is_err(), "the entry that was added");
+        assert!(matching.check_new(NodeId(1), &one, false).is_err(), "the entry that was added");
         matching.wiped(NodeId(2));
-        assert!(matching.look(NodeId(2), &disk(&[(1, 1, b"y")]), false).is_err(), "another disk");
+        assert!(matching.check_new(NodeId(2), &disk(&[(1, 1, b"y")]), false).is_err(), "another disk");
     }
 }

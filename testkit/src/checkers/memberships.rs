@@ -59,7 +59,7 @@ impl Memberships {
         if before.effective_from().is_some_and(|begins| begins <= entry.index) {
             before = before.without_outgoing();
         }
-        let apart = if let Some(first) = membership.effective_from() {
+        let disjoint = if let Some(first) = membership.effective_from() {
             let follows = first > entry.index && membership.outgoing() == before.voters();
             let property = "a membership succeeds the one before it, which is in force";
             require(follows && !before.is_joint(), property, || {
@@ -67,12 +67,13 @@ impl Memberships {
             })?;
             None
         } else {
-            parted(&before, &membership)
+            disjoint_quorum(&before, &membership)
         };
         self.committed.insert(entry.index, membership);
-        let Some(apart) = apart else { return Ok(()) };
+        let Some(disjoint) = disjoint else { return Ok(()) };
         let (index, made) = (entry.index, self.as_of(entry.index));
-        let what = format!("entry {index} makes {made:?} of {before:?}: {apart:?} decide without the others");
+        let what =
+            format!("entry {index} makes {made:?} of {before:?}: {disjoint:?} decide without the others");
         violated("quorums of successive memberships meet", what)
     }
 
@@ -83,10 +84,10 @@ impl Memberships {
             return Ok(());
         }
         // The bootstrap records the disks of the initial members without a log entry, and changes nothing else.
-        let is_founding =
+        let is_bootstrap =
             self.committed.range(..=mark.index).next_back().is_some_and(|(at, _)| *at == Index::ZERO);
         let are_unknown = committed.members().all(|member| committed.store(member).is_none());
-        if is_founding && are_unknown && committed.has_same_members(&mark.membership) {
+        if is_bootstrap && are_unknown && committed.has_same_members(&mark.membership) {
             self.committed.insert(Index::ZERO, mark.membership.clone());
             return Ok(());
         }
@@ -181,13 +182,13 @@ fn fulfils(membership: &Membership, admin_request: &AdminRequest) -> bool {
         AdminRequest::Readmit { node, store, .. } => {
             membership.returns(*node) || membership.store(*node) == Some(*store)
         }
-        AdminRequest::Replace { membership: wished } => remain.has_same_members(wished),
+        AdminRequest::Replace { membership: requested } => remain.has_same_members(requested),
         AdminRequest::Transfer { .. } => true, // checked by `transfers`
     }
 }
 
 /// Returns a quorum of `one` that is disjoint from some quorum of `other`, if such a quorum exists.
-fn parted(one: &Membership, other: &Membership) -> Option<Vec<NodeId>> {
+fn disjoint_quorum(one: &Membership, other: &Membership) -> Option<Vec<NodeId>> {
     let mut all: Vec<NodeId> = one.members().chain(other.members()).collect();
     all.sort_unstable();
     all.dedup();
@@ -195,10 +196,10 @@ fn parted(one: &Membership, other: &Membership) -> Option<Vec<NodeId>> {
         return None;
     }
     let chosen = |set: u32, node: NodeId| all.binary_search(&node).is_ok_and(|at| set >> at & 1 == 1);
-    let apart = |set: &u32| {
+    let disjoint = |set: &u32| {
         one.quorum_holds(|node| chosen(*set, node)) && other.quorum_holds(|node| !chosen(*set, node))
     };
-    let set = (0..1 << all.len()).find(apart)?;
+    let set = (0..1 << all.len()).find(disjoint)?;
     Some(all.iter().copied().filter(|node| chosen(set, *node)).collect())
 }
 
@@ -212,13 +213,17 @@ mod tests {
     }
 
     #[test]
-    fn quorums_that_miss_each_other_are_found() {
+    fn disjoint_quorums_are_detected() {
         let three = voters(&[1, 2, 3], &[]);
-        assert_eq!(parted(&three, &voters(&[1, 2, 3, 4], &[])), None, "one at a time they meet");
-        assert!(parted(&three, &voters(&[1, 2, 3, 4, 5], &[])).is_some());
-        assert_eq!(parted(&three, &voters(&[3, 4, 5], &[1, 2, 3])), None);
-        assert_eq!(parted(&voters(&[3, 4, 5], &[1, 2, 3]), &voters(&[3, 4, 5], &[])), None);
-        assert!(parted(&three, &voters(&[3, 4, 5], &[])).is_some());
+        assert_eq!(
+            disjoint_quorum(&three, &voters(&[1, 2, 3, 4], &[])),
+            None,
+            "adding 1 voter keeps quorums intersecting"
+        );
+        assert!(disjoint_quorum(&three, &voters(&[1, 2, 3, 4, 5], &[])).is_some());
+        assert_eq!(disjoint_quorum(&three, &voters(&[3, 4, 5], &[1, 2, 3])), None);
+        assert_eq!(disjoint_quorum(&voters(&[3, 4, 5], &[1, 2, 3]), &voters(&[3, 4, 5], &[])), None);
+        assert!(disjoint_quorum(&three, &voters(&[3, 4, 5], &[])).is_some());
     }
 
     /// Returns a membership in which nodes 1 to 3 vote below index 24, and nodes 3 to 5 vote from index 24 on.
@@ -239,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn its_place_in_the_log_tells_who_decides_about_an_entry() {
+    fn entry_index_determines_its_voters() {
         let members = with_effect_from();
         assert!(decides(&members, Index(23), among(&[1, 2])));
         assert!(!decides(&members, Index(23), among(&[4, 5])), "they do not decide yet");
@@ -248,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_to_be_chosen_below_an_entry_counts_and_what_is_above_it_does_not() {
+    fn only_memberships_chosen_below_an_entry_count() {
         let (initial_members, four) = (voters(&[1, 2, 3], &[]), voters(&[1, 2, 3, 4], &[]));
         let mut memberships = Memberships::new(initial_members.clone());
         let below = |memberships: &Memberships, about, known: &[(u64, &Membership)]| {
@@ -263,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_membership_that_begins_at_a_place_names_whom_it_succeeds() {
+    fn membership_with_start_index_must_name_its_predecessor() {
         let applied = |entries: &[(u64, Membership)]| {
             let mut memberships = Memberships::new(voters(&[1, 2, 3], &[]));
             entries.iter().try_for_each(|(index, members)| memberships.applied(&written(*index, members)))

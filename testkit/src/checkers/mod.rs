@@ -9,6 +9,7 @@ mod chosen;
 mod completeness;
 mod digests;
 mod durability;
+mod durable_before_send;
 mod invariants;
 mod leaders;
 mod leases;
@@ -17,25 +18,27 @@ mod linearizability;
 mod log_time;
 mod matching;
 mod memberships;
-mod monotony;
+mod monotonicity;
 mod order;
-mod outsiders;
 mod sessions;
-mod speech;
 mod transfers;
+mod wiped_members;
 
 use bytes::Bytes;
 use consensus_api::{Engine, EngineStatus, Entry, Error, Index, Membership, SnapshotMark, Time};
 use node::SessionAnswer;
 
-use crate::cluster::{AdminRequests, Asked, History, Member, Numbered, NumberedRequest, Violation, essence};
+use crate::cluster::{
+    AdminRequestRecord, AdminRequests, History, Member, SessionRequest, SessionRequests, Violation,
+    fingerprint,
+};
 
 /// The checksum and the proposal sequence of an entry. Both are equal on every node once the entry is committed.
-pub(crate) type Essence = (u32, u64);
+pub(crate) type Fingerprint = (u32, u64);
 
 type Checked = Result<(), Violation>;
 
-/// The names of all checkers.
+/// The names of all checkers. `monotony` checks monotonicity, `outsiders` checks wiped members, and `speech` checks durability before a send.
 pub const CHECKERS: [&str; 21] = [
     agreement::NAME,
     answers::NAME,
@@ -52,19 +55,19 @@ pub const CHECKERS: [&str; 21] = [
     log_time::NAME,
     matching::NAME,
     memberships::NAME,
-    monotony::NAME,
+    monotonicity::NAME,
     order::NAME,
-    outsiders::NAME,
+    wiped_members::NAME,
     sessions::NAME,
-    speech::NAME,
+    durable_before_send::NAME,
     transfers::NAME,
 ];
 
 /// The enabled checkers: all of them, or a single checker by name.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Watch(Option<&'static str>);
+pub(crate) struct Enabled(Option<&'static str>);
 
-impl Watch {
+impl Enabled {
     pub(crate) const fn only(checker: &'static str) -> Self {
         Self(Some(checker))
     }
@@ -77,7 +80,7 @@ impl Watch {
 /// All checkers of a simulation.
 #[derive(Debug)]
 pub(crate) struct Checkers<E> {
-    watch: Watch,
+    watch: Enabled,
     initial_members: Membership,
     agreement: agreement::Agreement,
     chosen: chosen::Chosen,
@@ -88,14 +91,14 @@ pub(crate) struct Checkers<E> {
     log_times: log_time::LogTimes,
     matching: matching::Matching,
     memberships: memberships::Memberships,
-    monotony: monotony::Monotony,
-    outsiders: outsiders::Outsiders,
+    monotonicity: monotonicity::Monotonicity,
+    wiped_members: wiped_members::WipedMembers,
     transfers: transfers::Transfers,
 }
 
 impl<E: Engine> Checkers<E> {
     /// Creates the checkers for `count` nodes.
-    pub(crate) fn new(initial_members: Membership, count: usize, watch: Watch) -> Self {
+    pub(crate) fn new(initial_members: Membership, count: usize, watch: Enabled) -> Self {
         Self {
             watch,
             memberships: memberships::Memberships::new(initial_members.clone()),
@@ -108,8 +111,8 @@ impl<E: Engine> Checkers<E> {
             leaders: leaders::Leaders::default(),
             log_times: log_time::LogTimes::default(),
             matching: matching::Matching::default(),
-            monotony: monotony::Monotony::new(count),
-            outsiders: outsiders::Outsiders::default(),
+            monotonicity: monotonicity::Monotonicity::new(count),
+            wiped_members: wiped_members::WipedMembers::default(),
             transfers: transfers::Transfers::default(),
         }
     }
@@ -123,9 +126,9 @@ impl<E: Engine> Checkers<E> {
         before: EngineStatus,
         checks: &mut u64,
     ) -> Checked {
-        self.outsiders.look(members, at);
+        self.wiped_members.note_additions(members, at);
         if self.watch.has(invariants::NAME) {
-            *checks += self.invariants.stepped(members, at, |member| !self.outsiders.has(member));
+            *checks += self.invariants.stepped(members, at, |member| !self.wiped_members.has(member));
         }
         if self.watch.has(leases::NAME) {
             *checks += leases::stepped(members, now)?;
@@ -136,9 +139,9 @@ impl<E: Engine> Checkers<E> {
         let Some(now) = members[at].engine().map(Engine::standing) else { return Ok(()) };
         self.transfers.stepped(now);
         self.memberships.stepped(&members[at]);
-        if self.watch.has(monotony::NAME) {
+        if self.watch.has(monotonicity::NAME) {
             *checks += 3;
-            self.monotony.stepped(&members[at], at)?;
+            self.monotonicity.stepped(&members[at], at)?;
         }
         if self.watch.has(leaders::NAME) {
             *checks += 1;
@@ -153,12 +156,12 @@ impl<E: Engine> Checkers<E> {
             *checks += 1;
             self.completeness.stepped(members[at].id, now)?;
         }
-        if self.watch.has(outsiders::NAME) && members[at].wiped {
+        if self.watch.has(wiped_members::NAME) && members[at].wiped {
             *checks += 1;
-            self.outsiders.stepped(&members[at])?;
+            self.wiped_members.stepped(&members[at])?;
         }
-        if self.watch.has(speech::NAME) {
-            *checks += speech::stepped(&self.memberships, members, at, began_to_lead)?;
+        if self.watch.has(durable_before_send::NAME) {
+            *checks += durable_before_send::stepped(&self.memberships, members, at, began_to_lead)?;
         }
         Ok(())
     }
@@ -176,18 +179,18 @@ impl<E: Engine> Checkers<E> {
 
     pub(crate) fn crashed(&mut self, at: usize) {
         self.invariants.crashed(at);
-        self.monotony.crashed(at);
+        self.monotonicity.crashed(at);
     }
 
     /// Resets the checkers' state for a member whose disk was replaced.
     pub(crate) fn wiped(&mut self, member: &Member<E>, at: usize) {
-        self.monotony.wiped(at);
+        self.monotonicity.wiped(at);
         self.matching.wiped(member.id);
         self.chosen.wiped(member.id);
     }
 
     pub(crate) fn restarted(&mut self, member: &Member<E>, at: usize) -> Checked {
-        if self.watch.has(monotony::NAME) { self.monotony.stepped(member, at) } else { Ok(()) }
+        if self.watch.has(monotonicity::NAME) { self.monotonicity.stepped(member, at) } else { Ok(()) }
     }
 
     /// Runs the checks after a member has applied `entry`. `digest` is the digest of the resulting state.
@@ -198,9 +201,9 @@ impl<E: Engine> Checkers<E> {
         entry: &Entry,
         digest: u64,
     ) -> Checked {
-        let (member, essence) = (&members[at], essence(entry));
+        let (member, fingerprint) = (&members[at], fingerprint(entry));
         if self.watch.has(durability::NAME) {
-            durability::applied(&self.memberships, members, member, entry.index, essence)?;
+            durability::applied(&self.memberships, members, member, entry.index, fingerprint)?;
         }
         self.completeness.applied(entry);
         let stepwise = self.memberships.applied(entry);
@@ -208,7 +211,7 @@ impl<E: Engine> Checkers<E> {
             stepwise?;
         }
         if self.watch.has(agreement::NAME) {
-            self.agreement.applied(member.id, entry.index, essence)?;
+            self.agreement.applied(member.id, entry.index, fingerprint)?;
         }
         if self.watch.has(digests::NAME) { self.digests.state(entry.index, digest) } else { Ok(()) }
     }
@@ -222,9 +225,14 @@ impl<E: Engine> Checkers<E> {
     }
 
     /// Runs the checks before a write is acknowledged.
-    pub(crate) fn acknowledged(&self, members: &[Member<E>], index: Index, essence: Essence) -> Checked {
+    pub(crate) fn acknowledged(
+        &self,
+        members: &[Member<E>],
+        index: Index,
+        fingerprint: Fingerprint,
+    ) -> Checked {
         if self.watch.has(durability::NAME) {
-            return durability::acknowledged(&self.memberships, members, index, essence);
+            return durability::acknowledged(&self.memberships, members, index, fingerprint);
         }
         Ok(())
     }
@@ -238,14 +246,14 @@ impl<E: Engine> Checkers<E> {
     pub(crate) fn unanswered(
         &self,
         ticket: u64,
-        request: &NumberedRequest,
+        request: &SessionRequest,
         reply: &Result<SessionAnswer, Error>,
     ) -> Checked {
         if self.watch.has(sessions::NAME) { sessions::unanswered(ticket, request, reply) } else { Ok(()) }
     }
 
     /// Checks an admin request that was acknowledged as complete.
-    pub(crate) fn done(&self, asked: &Asked) -> Checked {
+    pub(crate) fn done(&self, asked: &AdminRequestRecord) -> Checked {
         if self.watch.has(transfers::NAME) { self.transfers.done(asked) } else { Ok(()) }
     }
 
@@ -253,7 +261,7 @@ impl<E: Engine> Checkers<E> {
     pub(crate) fn ended(
         &self,
         history: &History,
-        numbered: &Numbered,
+        session_requests: &SessionRequests,
         admin_requests: &AdminRequests,
         members: &[Member<E>],
         checks: &mut u64,
@@ -265,8 +273,8 @@ impl<E: Engine> Checkers<E> {
         };
         *checks += 3 * history.operations().count() as u64;
         if self.watch.has(sessions::NAME) {
-            *checks += numbered.requests().count() as u64;
-            sessions::ended(numbered, ledger)?;
+            *checks += session_requests.requests().count() as u64;
+            sessions::ended(session_requests, ledger)?;
         }
         if self.watch.has(memberships::NAME) {
             *checks += admin_requests.iter().count() as u64;

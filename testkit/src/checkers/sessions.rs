@@ -6,7 +6,7 @@ use consensus_api::{Error, Payload, StateMachine};
 use node::SessionAnswer;
 
 use super::{Checked, require, violated};
-use crate::cluster::{IN_SESSION, Ledger, Numbered, NumberedRequest};
+use crate::cluster::{IN_SESSION, Ledger, SessionRequest, SessionRequests};
 
 pub(super) const NAME: &str = "sessions";
 
@@ -20,7 +20,7 @@ pub(super) fn repeated(ticket: u64, before: &Bytes, answer: &Bytes) -> Checked {
 /// Checks a reply that is neither a response to a command nor the first opening of a session.
 pub(super) fn unanswered(
     ticket: u64,
-    request: &NumberedRequest,
+    request: &SessionRequest,
     reply: &Result<SessionAnswer, Error>,
 ) -> Checked {
     let (opening, known) = (request.session.is_none(), request.answer.is_some());
@@ -35,16 +35,16 @@ pub(super) fn unanswered(
 }
 
 /// Checks that no command was applied twice, and that each acknowledged command is at the position in its response.
-pub(super) fn ended(numbered: &Numbered, ledger: &Ledger) -> Checked {
+pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
     if let Some(twice) = ledger.doubled.iter().find(|command| **command & IN_SESSION != 0) {
         let what = format!("command {} was", twice & !IN_SESSION);
         return violated("no numbered command is carried out twice", what);
     }
-    for (ticket, request) in numbered.requests().filter(|(_, request)| request.session.is_some()) {
+    for (ticket, request) in session_requests.requests().filter(|(_, request)| request.session.is_some()) {
         let Some(answer) = &request.answer else { continue };
-        let told = <Ledger as StateMachine>::Response::decode(answer.clone());
+        let response = <Ledger as StateMachine>::Response::decode(answer.clone());
         let position = ledger.applied.get(&ticket);
-        let is_there = told.is_ok_and(|told| position == Some(&(told.0, told.1)));
+        let is_there = response.is_ok_and(|response| position == Some(&(response.0, response.1)));
         require(is_there, "no answered command in a session is lost", || {
             format!("{request:?} is at {position:?}")
         })?;

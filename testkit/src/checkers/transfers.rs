@@ -7,7 +7,7 @@ use consensus_api::{EngineStatus, Generation, Role};
 use node::AdminRequest;
 
 use super::{Checked, require};
-use crate::cluster::Asked;
+use crate::cluster::AdminRequestRecord;
 
 pub(super) const NAME: &str = "transfers";
 
@@ -18,20 +18,20 @@ pub(super) struct Transfers {
 }
 
 impl Transfers {
-    pub(super) fn stepped(&mut self, standing: EngineStatus) {
-        if standing.role == Role::Leader {
-            self.led.insert(standing.generation);
+    pub(super) fn stepped(&mut self, status: EngineStatus) {
+        if status.role == Role::Leader {
+            self.led.insert(status.generation);
         }
     }
 
     /// Checks an admin request that was acknowledged as complete.
-    pub(super) fn done(&self, asked: &Asked) -> Checked {
+    pub(super) fn done(&self, asked: &AdminRequestRecord) -> Checked {
         let AdminRequest::Transfer { to } = asked.admin_request else { return Ok(()) };
         let since = asked.generation;
-        let is_heir = |led: &Generation| {
+        let is_successor = |led: &Generation| {
             to.map_or(led.round > since.round, |transfer_target| led.node == transfer_target)
         };
-        let has_led = self.led.range(since..).any(is_heir);
+        let has_led = self.led.range(since..).any(is_successor);
         require(has_led, "leadership that was handed over has changed hands", || format!("{asked:?}"))
     }
 }

@@ -8,12 +8,12 @@ use node::AdminRequest;
 /// All admin requests, by ticket.
 #[derive(Clone, Debug, Default)]
 pub struct AdminRequests {
-    pub(crate) asked: BTreeMap<u64, Asked>,
+    pub(crate) asked: BTreeMap<u64, AdminRequestRecord>,
 }
 
 /// One admin request, with its context and its outcome.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct AdminRequestRecord {
     /// The node that received the request, and that node's incarnation.
     pub(crate) of: (NodeId, u64),
     /// The generation of the receiving node at the time of the request.
@@ -30,23 +30,23 @@ pub struct Asked {
 
 impl AdminRequests {
     /// Returns the admin requests in the order of submission.
-    pub fn iter(&self) -> impl Iterator<Item = &Asked> {
+    pub fn iter(&self) -> impl Iterator<Item = &AdminRequestRecord> {
         self.asked.values()
     }
 
     /// Returns the requests without an outcome.
-    pub(crate) fn open(&self) -> impl Iterator<Item = &Asked> {
+    pub(crate) fn open(&self) -> impl Iterator<Item = &AdminRequestRecord> {
         self.iter().filter(|asked| asked.end.is_none())
     }
 
     /// Returns whether some request may add `node` again: an open request, or a request after ticket `after` that was not rejected.
-    pub(crate) fn may_bring_back(&self, node: NodeId, after: u64) -> bool {
-        let may = |ticket: u64, asked: &Asked| match &asked.end {
+    pub(crate) fn may_add_again(&self, node: NodeId, after: u64) -> bool {
+        let may = |ticket: u64, asked: &AdminRequestRecord| match &asked.end {
             None => true,
             Some(Ok(())) => ticket > after,
             Some(Err(error)) => ticket > after && error.may_have_happened(),
         };
-        let brings = |asked: &Asked| match &asked.admin_request {
+        let adds = |asked: &AdminRequestRecord| match &asked.admin_request {
             AdminRequest::AddLearner { node: added, .. }
             | AdminRequest::Promote { node: added }
             | AdminRequest::Readmit { node: added, .. } => *added == node,
@@ -55,7 +55,7 @@ impl AdminRequests {
                 false
             }
         };
-        self.asked.iter().any(|(ticket, asked)| may(*ticket, asked) && brings(asked))
+        self.asked.iter().any(|(ticket, asked)| may(*ticket, asked) && adds(asked))
     }
 
     /// Ends the open requests of a crashed incarnation with an unknown outcome.

@@ -23,7 +23,7 @@ pub struct Disk {
     writes: Writes,
     snapshot: Option<(SnapshotMark, Bytes)>,
     /// Lazy operations, which are written together with the next batch that needs a sync.
-    put_off: Batch,
+    deferred: Batch,
     /// The batches that a crash interrupted. Any prefix of them may have reached the medium.
     interrupted: Vec<Batch>,
     backing: Option<Box<dyn Backing>>,
@@ -39,7 +39,7 @@ pub struct Disk {
 
 /// The reason why a node failed to start.
 #[derive(Debug)]
-pub(crate) enum NoStart {
+pub(crate) enum StartFailure {
     /// The storage refused to open.
     Refused(StorageError),
     /// The storage opened, but its contents are wrong.
@@ -53,23 +53,25 @@ impl Disk {
     }
 
     /// Opens the disk for a starting node. On a medium, also checks the recovered log and snapshot against the model.
-    pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, NoStart> {
+    pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, StartFailure> {
         let Some(backing) = &mut self.backing else {
             let store = StoreId(u128::from(identity.node.0) | u128::from(self.before.is_some()) << 64);
             let outline = self.outline().clone();
             let is_substitute = self.is_substitute;
             return Ok(Recovered { store, outline, is_substitute, notes: Vec::new() });
         };
-        let opened = backing.open(identity).map_err(NoStart::Refused)?;
+        let opened = backing.open(identity).map_err(StartFailure::Refused)?;
         let found = Image::of(opened.recovered.outline.clone(), opened.entries);
         if !is_valid_recovery(&found, self.writes.durable.clone(), std::mem::take(&mut self.interrupted)) {
             let what = format!("acknowledged: {:?}; found: {:?}", self.outline(), found.outline());
-            return Err(NoStart::Wrong(what));
+            return Err(StartFailure::Wrong(what));
         }
         let newest = |snapshot: &Option<(SnapshotMark, Bytes)>| snapshot.as_ref().map(|(mark, _)| mark.index);
         if newest(&opened.snapshot) < newest(&self.snapshot) {
             let (found, kept) = (newest(&opened.snapshot), newest(&self.snapshot));
-            return Err(NoStart::Wrong(format!("the snapshot at {kept:?} was finished; found: {found:?}")));
+            return Err(StartFailure::Wrong(format!(
+                "the snapshot at {kept:?} was finished; found: {found:?}"
+            )));
         }
         (self.writes.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
         Ok(Recovered { is_substitute: self.is_substitute, ..opened.recovered })
@@ -81,18 +83,18 @@ impl Disk {
             backing.submit(seq, batch.clone())?;
         }
         let lazy = batch.is_lazy();
-        self.put_off.merge(batch);
+        self.deferred.merge(batch);
         if lazy {
             // A medium writes lazy operations, but does not sync them.
             self.backing.as_mut().map_or(Ok(None), |backing| backing.work())?;
         } else {
-            self.writes.pending.push_back((seq, std::mem::take(&mut self.put_off)));
+            self.writes.pending.push_back((seq, std::mem::take(&mut self.deferred)));
         }
         Ok(!lazy)
     }
 
     /// Returns the number of writes in flight.
-    pub(crate) fn under_way(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.writes.pending.len()
     }
 
@@ -124,7 +126,7 @@ impl Disk {
     /// Simulates a power loss. A random prefix of the writes in flight survives.
     pub(crate) fn crash(&mut self, random: &mut Random) {
         let survive = random.below(self.writes.pending.len() as u64 + 1) as usize;
-        self.put_off = Batch::new();
+        self.deferred = Batch::new();
         if let Some(backing) = &mut self.backing {
             backing.crash(random);
             self.interrupt();
@@ -135,7 +137,7 @@ impl Disk {
 
     /// Closes the log, as at a clean shutdown.
     pub(crate) fn close(&mut self) {
-        self.put_off = Batch::new();
+        self.deferred = Batch::new();
         if let Some(backing) = &mut self.backing {
             backing.close();
             self.interrupt();
@@ -162,20 +164,20 @@ impl Disk {
     }
 
     /// Replaces the disk by an empty disk.
-    pub(crate) fn wipe(&mut self, chance: &mut Random) {
+    pub(crate) fn wipe(&mut self, rng: &mut Random) {
         self.close();
-        self.strike(DiskFault::Wiped, chance);
+        self.inject(DiskFault::Wiped, rng);
         let before = Some(std::mem::take(&mut self.writes.durable));
         *self = Self { backing: self.backing.take(), before, ..Self::default() };
     }
 
     /// Injects a fault. Returns false if this disk does not support the fault.
-    pub(crate) fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
-        self.backing.as_mut().is_some_and(|backing| backing.strike(fault, chance))
+    pub(crate) fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+        self.backing.as_mut().is_some_and(|backing| backing.strike(fault, rng))
     }
 
     /// Cancels all pending faults.
-    pub(crate) fn calm(&mut self) {
+    pub(crate) fn cancel_faults(&mut self) {
         if let Some(backing) = &mut self.backing {
             backing.calm();
         }

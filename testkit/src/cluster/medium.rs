@@ -36,7 +36,7 @@ pub trait Medium: fmt::Debug + 'static {
     fn kill(&mut self);
 
     /// Injects a fault. Returns false if this disk does not support the fault.
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
 
     /// Cancels all pending faults.
     fn calm(&mut self);
@@ -60,7 +60,7 @@ pub(crate) trait Backing: fmt::Debug {
     fn crash(&mut self, random: &mut Random);
     /// Closes the log, as at a clean shutdown.
     fn close(&mut self);
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
     fn calm(&mut self);
 }
 
@@ -133,8 +133,8 @@ impl<M: Medium> Backing for OnMedium<M> {
         self.medium.kill();
     }
 
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
-        self.medium.strike(fault, chance)
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+        self.medium.strike(fault, rng)
     }
 
     fn calm(&mut self) {

@@ -9,7 +9,7 @@ use consensus_api::{
 };
 use node::{Applier, ApplyWork, NodeConfig, Replica, ReplicaSetup};
 
-use super::disk::{Disk, NoStart};
+use super::disk::{Disk, StartFailure};
 use super::machine::Ledger;
 use super::parts;
 use crate::Random;
@@ -70,7 +70,7 @@ pub(crate) struct Running<E: Engine> {
     /// Time of the next scheduled wake-up.
     pub(crate) wake_at: Time,
     /// The engine status after the last step.
-    pub(crate) standing: EngineStatus,
+    pub(crate) status: EngineStatus,
 }
 
 impl<E: Engine> Member<E> {
@@ -109,13 +109,13 @@ impl<E: Engine> Member<E> {
     }
 
     /// Returns whether the entry is durable on this node's disk, in the log or in a snapshot.
-    pub(crate) fn holds(&self, index: Index, essence: (u32, u64)) -> bool {
-        self.disk.image().covers(index, essence)
+    pub(crate) fn holds(&self, index: Index, fingerprint: (u32, u64)) -> bool {
+        self.disk.image().covers(index, fingerprint)
     }
 
     /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it lost.
-    pub(crate) fn has_held(&self, index: Index, essence: (u32, u64)) -> bool {
-        self.disk.images().any(|image| image.covers(index, essence))
+    pub(crate) fn has_held(&self, index: Index, fingerprint: (u32, u64)) -> bool {
+        self.disk.images().any(|image| image.covers(index, fingerprint))
     }
 
     /// Converts simulated time to the node's drifting monotonic clock.
@@ -147,9 +147,9 @@ impl<E: Engine> Member<E> {
     }
 
     /// Starts the node from its disk. If `has_workload`, the snapshot also contains the workload's state.
-    pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), NoStart> {
+    pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), StartFailure> {
         self.incarnation += 1;
-        let wrong = |what: String| NoStart::Wrong(what);
+        let wrong = |what: String| StartFailure::Wrong(what);
         let cluster = ClusterName::new("simulated").ok_or_else(|| wrong("a good name".to_owned()))?;
         let incarnation = Incarnation(self.id.0 << 32 | self.incarnation);
         let mut identity =
@@ -180,7 +180,7 @@ impl<E: Engine> Member<E> {
         replica.attach(&mut applier, true).map_err(|error| wrong(error.to_string()))?;
         replica.log_time_passes(self.local(now), applier.log_time());
         self.running = Some(Running {
-            standing: replica.standing(),
+            status: replica.standing(),
             replica,
             applier,
             apply: VecDeque::new(),

@@ -10,20 +10,20 @@ mod medium;
 mod member;
 mod sessions;
 
-pub use admin_requests::{AdminRequests, Asked};
+pub use admin_requests::{AdminRequestRecord, AdminRequests};
 pub use disk::Disk;
-pub(crate) use disk::NoStart;
+pub(crate) use disk::StartFailure;
 pub use history::{History, Kind as OperationKind, Operation, Result as OperationResult};
 pub use machine::{KEYS, Ledger};
 pub use medium::Medium;
 pub use member::Member;
 pub(crate) use member::{ClockError, OpId, Running};
 pub(crate) use sessions::IN_SESSION;
-pub use sessions::{Numbered, Request as NumberedRequest};
+pub use sessions::{Request as SessionRequest, SessionRequests};
 
 pub use crate::kernel::disk::DiskFault;
 pub use crate::kernel::image::Image;
-pub(crate) use crate::kernel::image::essence;
+pub(crate) use crate::kernel::image::fingerprint;
 
 /// A violation of a property.
 #[derive(Clone, PartialEq, Eq, Debug)]

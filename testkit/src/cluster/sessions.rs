@@ -10,7 +10,7 @@ pub(crate) const IN_SESSION: u64 = 1 << 63;
 
 /// All requests in sessions, by ticket.
 #[derive(Clone, Debug, Default)]
-pub struct Numbered {
+pub struct SessionRequests {
     pub(crate) requests: BTreeMap<u64, Request>,
     pub(crate) clients: BTreeMap<u64, Option<SessionId>>,
     newest: u64,
@@ -31,9 +31,9 @@ pub struct Request {
 }
 
 /// Maximum number of commands in flight in one session.
-const UNDER_WAY_MAX: usize = 3;
+const IN_FLIGHT_MAX: usize = 3;
 
-impl Numbered {
+impl SessionRequests {
     /// Returns the requests with their tickets. A ticket is also the number of the request's command.
     pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
         self.requests.iter().map(|(ticket, request)| (*ticket, request))
@@ -48,7 +48,7 @@ impl Numbered {
         let session = *self.clients.entry(client).or_default();
         let of_session = |request: &&Request| request.client == client && request.session == session;
         let open = |request: &&Request| of_session(request) && request.answer.is_none() && !request.ended;
-        let limit = if session.is_some() { UNDER_WAY_MAX } else { 1 };
+        let limit = if session.is_some() { IN_FLIGHT_MAX } else { 1 };
         if self.requests.values().filter(open).count() >= limit {
             return None;
         }

@@ -7,7 +7,7 @@ use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
 use super::driven_log::Driven;
 use super::log_storage::{ATOMIC, DURABLE, POISONED, diagnose};
 use super::workload::batches;
-use super::{Broken, insist, require};
+use super::{Broken, panic_on_violation, require};
 
 const SUITE: &str = "The suite of crashes";
 
@@ -19,7 +19,7 @@ const OPERATIONS_MAX: u64 = 20_000;
 /// `fresh` creates an empty disk, and returns a function that opens the log on that disk. The suite calls the function twice:
 ///
 /// * With `Some(n)`, the power must fail during the `n`-th disk operation from now. That operation may or may not take effect. It and all
-/// later operations return errors.
+///   later operations return errors.
 /// * With `None`, the power is back, all unsynced data is lost, and the disk works.
 ///
 /// ```
@@ -49,7 +49,7 @@ where
     O: FnMut(Option<u64>) -> Result<S, StorageError>,
     S: LogStorage,
 {
-    insist(crashes(fresh));
+    panic_on_violation(crashes(fresh));
 }
 
 /// Runs the checks of [`crashing_log_storage`], and returns a violation instead of panicking.
@@ -80,7 +80,7 @@ where
         })?;
         if finished {
             return require(fails_at > 1, SUITE, || {
-                "the power never failed; what `fresh` returns must heed the number it is given".to_owned()
+                "the power never failed; the function that `fresh` returns must cut the power at the given operation".to_owned()
             });
         }
     }

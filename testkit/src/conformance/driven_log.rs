@@ -15,7 +15,7 @@ use crate::model::Model;
 const SEQ_STEP: u64 = 3;
 
 /// Time that a log gets for writing lazy batches, which it need not report.
-const FOR_HINTS: Duration = Duration::from_millis(200);
+const LAZY_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The location of a log: a function that opens the log, and whether the log can be reopened.
 pub(crate) struct LogLocation<O> {
@@ -36,7 +36,7 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     }
 
     /// Closes and reopens the log. Returns a volatile log unchanged.
-    pub(crate) fn again(&mut self, log: Driven<S>) -> Result<Driven<S>, Broken> {
+    pub(crate) fn reopen(&mut self, log: Driven<S>) -> Result<Driven<S>, Broken> {
         if !self.reopens {
             return Ok(log);
         }
@@ -45,11 +45,11 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     }
 
     /// Compares the log with the model, before and after reopening it.
-    pub(crate) fn confirm(&mut self, mut log: Driven<S>, model: &Model) -> Result<Driven<S>, Broken> {
+    pub(crate) fn verify(&mut self, mut log: Driven<S>, model: &Model) -> Result<Driven<S>, Broken> {
         log.settle()?;
         let difference = model.difference_of_entries(&log.entries()?);
         require(difference.is_none(), self.promise, || difference.unwrap_or_default())?;
-        let log = self.again(log)?;
+        let log = self.reopen(log)?;
         if self.reopens {
             let difference = model.difference(&log.outline, &log.entries()?);
             require(difference.is_none(), self.promise, || {
@@ -68,7 +68,7 @@ pub(crate) struct Driven<S> {
     pub(crate) outline: LogSummary,
     submitted: WriteSeq,
     /// The last batch that is not lazy. It must become durable without a further batch.
-    owed: WriteSeq,
+    last_synced: WriteSeq,
     durable: WriteSeq,
 }
 
@@ -85,7 +85,7 @@ impl<S: LogStorage> Driven<S> {
             store,
             outline,
             submitted: WriteSeq(0),
-            owed: WriteSeq(0),
+            last_synced: WriteSeq(0),
             durable: WriteSeq(0),
         })
     }
@@ -94,7 +94,7 @@ impl<S: LogStorage> Driven<S> {
     pub(crate) fn submit(&mut self, batch: Batch) -> Result<WriteSeq, Broken> {
         self.submitted.0 += SEQ_STEP;
         if !batch.is_lazy() {
-            self.owed = self.submitted;
+            self.last_synced = self.submitted;
         }
         let submitted = self.log.submit(self.submitted, batch);
         submitted.map_err(|error| Broken::new(self.promise, format!("a batch was refused: {error}")))?;
@@ -137,17 +137,17 @@ impl<S: LogStorage> Driven<S> {
 
     /// Waits until all submitted batches are durable. Trailing lazy batches may stay pending.
     pub(crate) fn settle(&mut self) -> Result<(), Broken> {
-        while self.durable < self.owed {
+        while self.durable < self.last_synced {
             self.next_durable()?;
         }
         Ok(())
     }
 
     /// Waits until all submitted batches are durable, and gives trailing lazy batches `LAZY_TIMEOUT` to be written.
-    pub(crate) fn settle_with_hints(&mut self) -> Result<(), Broken> {
+    pub(crate) fn settle_with_lazy(&mut self) -> Result<(), Broken> {
         self.settle()?;
         while self.durable < self.submitted {
-            match wait_up_to(FOR_HINTS, poll_fn(|cx| self.log.poll_durable(cx))) {
+            match wait_up_to(LAZY_TIMEOUT, poll_fn(|cx| self.log.poll_durable(cx))) {
                 None => break,
                 Some(Ok(seq)) => self.take_report(seq)?,
                 Some(Err(error)) => return Err(Broken::new(self.promise, error.to_string())),

@@ -13,7 +13,7 @@ use super::{Broken, require};
 use crate::Random;
 use crate::workbench::{Bounds, Choice, Workbench};
 
-const DURABLE_BEFORE_SPEECH: &str = "Engine promise 1 (Durable before speech)";
+const DURABLE_BEFORE_SEND: &str = "Engine promise 1 (Durable before speech)";
 const PURE: &str = "Engine promise 2 (Pure)";
 const SAFE_ON_A_BAD_NETWORK: &str = "Engine promise 3 (Safe on a bad network)";
 const EVERY_REQUEST_IS_ANSWERED: &str = "Engine promise 4 (Every request is answered)";
@@ -31,7 +31,7 @@ const PACKETS_MAX: usize = 50_000;
 /// # Errors
 /// The first violated guarantee.
 pub fn all<E: Engine>(options: &E::Options) -> Result<(), Broken> {
-    durable_before_speech::<E>(options)?;
+    durable_before_send::<E>(options)?;
     pure::<E>(options)?;
     safe_on_a_bad_network::<E>(options)?;
     every_request_is_answered::<E>(options)?;
@@ -52,27 +52,27 @@ fn bounds(crashes_max: u64) -> Bounds {
 }
 
 /// Makes random choices, and calls `check` after each choice. A panic counts as a violation of `promise`.
-fn by_chance<E: Engine>(
+fn check_random_runs<E: Engine>(
     promise: &'static str,
     options: &E::Options,
     crashes_max: u64,
-    mut look: impl FnMut(&Workbench<E>) -> Result<(), Broken>,
+    mut check: impl FnMut(&Workbench<E>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     for seed in 0..SEEDS {
         let (mut bench, mut random) = (Workbench::<E>::new(3, options.clone(), seed), Random::new(seed));
         for _ in 0..CHOICES {
             let Some(choice) = bench.chance(&mut random, &bounds(crashes_max)) else { break };
             let chosen = catch_unwind(AssertUnwindSafe(|| bench.choose(&choice)));
-            let words = |panic: Box<dyn std::any::Any + Send>| {
+            let message = |panic: Box<dyn std::any::Any + Send>| {
                 let text = panic.downcast_ref::<String>().cloned();
                 text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
                     .unwrap_or_default()
             };
-            chosen.map_err(|panic| Broken::new(promise, format!("seed {seed}: {}", words(panic))))?;
+            chosen.map_err(|panic| Broken::new(promise, format!("seed {seed}: {}", message(panic))))?;
             if bench.packets().len() > bounds(0).packets_max {
                 bench.choose(&Choice::Lose(0));
             }
-            look(&bench)?;
+            check(&bench)?;
         }
     }
     Ok(())
@@ -83,8 +83,8 @@ fn by_chance<E: Engine>(
 ///
 /// # Errors
 /// The entry or the vote that is not durable.
-pub fn durable_before_speech<E: Engine>(options: &E::Options) -> Result<(), Broken> {
-    by_chance::<E>(DURABLE_BEFORE_SPEECH, options, u64::MAX, |bench| {
+pub fn durable_before_send<E: Engine>(options: &E::Options) -> Result<(), Broken> {
+    check_random_runs::<E>(DURABLE_BEFORE_SEND, options, u64::MAX, |bench| {
         let majority = bench.nodes().len() / 2 + 1;
         let newest = bench.committed().last_key_value();
         if let Some((index, entry)) = newest {
@@ -93,7 +93,7 @@ pub fn durable_before_speech<E: Engine>(options: &E::Options) -> Result<(), Brok
                 on_disk.is_some_and(|held| held.proposal == entry.proposal && held.checksum == entry.checksum)
             };
             let held = bench.nodes().iter().filter(|node| holds(node)).count();
-            require(held >= majority, DURABLE_BEFORE_SPEECH, || {
+            require(held >= majority, DURABLE_BEFORE_SEND, || {
                 format!("entry {index} is committed, and on {held} disks")
             })?;
         }
@@ -104,7 +104,7 @@ pub fn durable_before_speech<E: Engine>(options: &E::Options) -> Result<(), Brok
                 .is_ok_and(|engine| engine.standing().generation.round >= round)
         };
         let remembering = bench.nodes().iter().filter(|node| remembers(node)).count();
-        require(remembering >= majority, DURABLE_BEFORE_SPEECH, || {
+        require(remembering >= majority, DURABLE_BEFORE_SEND, || {
             format!("node {leader} leads round {round}, which {remembering} disks know")
         })
     })
@@ -162,12 +162,12 @@ pub fn pure<E: Engine>(options: &E::Options) -> Result<(), Broken> {
 /// The violated invariant.
 pub fn safe_on_a_bad_network<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let mut committed = 0;
-    by_chance::<E>(SAFE_ON_A_BAD_NETWORK, options, 0, |bench| {
+    check_random_runs::<E>(SAFE_ON_A_BAD_NETWORK, options, 0, |bench| {
         committed = committed.max(bench.committed().len());
         Ok(())
     })?;
     require(committed > 0, SAFE_ON_A_BAD_NETWORK, || {
-        "nothing was ever committed, so nothing was shown".to_owned()
+        "no entry was ever committed, so the check is vacuous".to_owned()
     })
 }
 
@@ -183,14 +183,14 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
             let asked = bench.member(node).proposals.len();
             bench.propose(node, b"early");
             require(bench.member(node).proposals.len() == asked + 1, EVERY_REQUEST_IS_ANSWERED, || {
-                format!("node {node} says nothing to a proposal")
+                format!("node {node} reports no outcome for a proposal")
             })?;
         }
-        let speaker = settled(&mut bench)?;
-        bench.propose(speaker, b"late");
-        read_sees_what_was_committed(&mut bench, speaker, seed)?;
+        let proposer = settled(&mut bench)?;
+        bench.propose(proposer, b"late");
+        read_sees_what_was_committed(&mut bench, proposer, seed)?;
         let accepted =
-            bench.member(speaker).proposals.last().map(|(proposal, outcome)| (*proposal, *outcome));
+            bench.member(proposer).proposals.last().map(|(proposal, outcome)| (*proposal, *outcome));
         let is_there =
             |proposal: ProposalId| bench.committed().values().any(|entry| entry.proposal == proposal);
         let answered = match accepted {
@@ -198,9 +198,9 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
             _ => false,
         };
         require(answered, EVERY_REQUEST_IS_ANSWERED, || {
-            format!("seed {seed}: a proposal to node {speaker}: {accepted:?}")
+            format!("seed {seed}: a proposal to node {proposer}: {accepted:?}")
         })?;
-        read_sees_what_was_committed(&mut bench, speaker, seed)?;
+        read_sees_what_was_committed(&mut bench, proposer, seed)?;
     }
     Ok(())
 }
@@ -257,13 +257,13 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
         let (asked, mut effects) = (format!("{event:?}"), Effects::new());
         engine.step(Time(2_000_000_000), event, &mut effects);
         let unsupported = |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Unsupported(_)));
-        let said = effects.proposals.last().map(|(_, outcome)| *outcome);
+        let reported = effects.proposals.last().map(|(_, outcome)| *outcome);
         let answered = if able {
-            !said.is_some_and(|it| unsupported(&it))
+            !reported.is_some_and(|it| unsupported(&it))
         } else {
-            said.is_some_and(|it| unsupported(&it))
+            reported.is_some_and(|it| unsupported(&it))
         };
-        require(answered, COMPLETE, || format!("{asked} with {:?}: {said:?}", E::CAPABILITIES))?;
+        require(answered, COMPLETE, || format!("{asked} with {:?}: {reported:?}", E::CAPABILITIES))?;
     }
     Ok(())
 }
@@ -279,14 +279,18 @@ pub fn checked<E: Engine>(options: &E::Options) -> Result<(), Broken> {
         bench.nodes().iter().filter_map(|node| bench.member(*node).engine.clone()).collect();
     let engine = &engines[0];
     let cluster: Vec<&E> = engines.iter().collect();
-    for (form, count) in [
+    for (function, count) in [
         ("check", engine.check()),
         ("check_step", E::check_step(engine, engine)),
         ("check_cluster", E::check_cluster(&cluster)),
     ] {
-        require(count > 0, CHECKED, || format!("`{form}` checks nothing"))?;
+        require(count > 0, CHECKED, || format!("`{function}` checks nothing"))?;
     }
     let roles =
         engines.iter().filter(|engine| matches!(engine.standing().role, Role::Leader | Role::Peer)).count();
     require(roles > 0, CHECKED, || "a healthy cluster has no leader".to_owned())
 }
+
+// Released name.
+#[doc(hidden)]
+pub use self::durable_before_send as durable_before_speech;

@@ -44,7 +44,7 @@ pub fn all<O: FnMut() -> S, S: LogStorage>(mut fresh: impl FnMut() -> O) -> Resu
 pub fn all_volatile<S: LogStorage>(mut make: impl FnMut() -> S) -> Result<(), Broken> {
     let mut fresh = || {
         let mut log = Some(make());
-        move || log.take().expect("a log that forgets is opened once")
+        move || log.take().expect("a volatile log is opened only once")
     };
     live(&mut fresh, false)
 }
@@ -73,13 +73,13 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -
     let before = (log.outline.clone(), log.entries()?);
     drop(log);
     let (own, other) = (identity(), ClusterName::new("another").expect("a name of 7 bytes"));
-    let strangers = [
+    let foreign_identities = [
         ("another cluster", Identity { cluster: other, ..own.clone() }),
         ("another node", Identity { node: NodeId(2), ..own.clone() }),
         ("another engine", Identity { engine: EngineName("another"), ..own }),
     ];
-    for (who, stranger) in strangers {
-        let refused = open().attach(&stranger).is_err();
+    for (who, foreign) in foreign_identities {
+        let refused = open().attach(&foreign).is_err();
         require(refused, ATTACHED, || format!("the log was attached for {who}"))?;
     }
     let mut log = open();
@@ -93,7 +93,7 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -
     drop(log);
     let log = Driven::attach(open(), ATTACHED)?;
     require((log.outline.clone(), log.entries()?) == before, ATTACHED, || {
-        "after strangers were refused, the log holds something else than before".to_owned()
+        "the log's contents changed when attaching under another identity was refused".to_owned()
     })
 }
 
@@ -118,10 +118,10 @@ fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> R
             log.settle()?;
         }
     }
-    let mut log = place.confirm(log, &model)?;
+    let mut log = place.verify(log, &model)?;
     log.write([Op::TruncateFrom(Index(2))], &mut model)?;
     log.write(puts(2, 2, 9), &mut model)?;
-    place.confirm(log, &model).map(drop)
+    place.verify(log, &model).map(drop)
 }
 
 /// Checks guarantee 7: an entry can be put at any index, and removes no other entry.
@@ -136,15 +136,15 @@ fn check_holes<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Res
     let mut model = Model::default();
     let mut log = place.open()?;
     log.write(puts(3, 4, 1).chain(puts(9, 9, 1)), &mut model)?;
-    log = place.confirm(log, &model)?;
+    log = place.verify(log, &model)?;
     for (first, last, round) in [(6, 6, 2), (1, 1, 2), (4, 4, 3), (2, 2, 1), (8, 10, 4)] {
         log.write(puts(first, last, round), &mut model)?;
-        log = place.confirm(log, &model)?;
+        log = place.verify(log, &model)?;
     }
     log.write([Op::TruncateFrom(Index(5))], &mut model)?;
-    log = place.confirm(log, &model)?;
+    log = place.verify(log, &model)?;
     log.write(puts(7, 7, 5), &mut model)?;
-    place.confirm(log, &model).map(drop)
+    place.verify(log, &model).map(drop)
 }
 
 /// Checks guarantee 8: compacted entries never reappear, whatever is put, truncated or compacted later.
@@ -163,7 +163,7 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) ->
     let mut log = place.open()?;
     log.write(puts(1, 10, 1), &mut model)?;
     log.write([Op::SnapshotMark(mark(5, 1)), compact(5)], &mut model)?;
-    log = place.confirm(log, &model)?;
+    log = place.verify(log, &model)?;
     let late = [
         vec![Op::Put(entry(3, 2, 24))],
         vec![compact(2)],
@@ -175,7 +175,7 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) ->
     ];
     for ops in late {
         log.write(ops, &mut model)?;
-        log = place.confirm(log, &model)?;
+        log = place.verify(log, &model)?;
     }
     Ok(())
 }
@@ -191,13 +191,13 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     log.write(puts(1, 4, 1), &mut model)?;
     log.write([Op::Watermark(Index(2))], &mut model)?;
     log.write(puts(5, 6, 1), &mut model)?;
-    log = place.confirm(log, &model)?;
+    log = place.verify(log, &model)?;
     log.write([Op::Watermark(Index(5))], &mut model)?;
-    log.settle_with_hints()?;
+    log.settle_with_lazy()?;
     // A lower watermark has no effect.
     log.write([Op::Watermark(Index(3))], &mut model)?;
-    log.settle_with_hints()?;
-    log = place.again(log)?;
+    log.settle_with_lazy()?;
+    log = place.reopen(log)?;
     let difference = model.difference(&log.outline, &log.entries()?);
     require(difference.is_none(), LAZY, || {
         format!("after the log was closed and opened again, {}", difference.unwrap_or_default())
@@ -240,8 +240,8 @@ pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> 
         for batch in &batches[..count] {
             log.submit(batch.clone())?;
         }
-        log.settle_with_hints()?;
-        let log = place.again(log)?;
+        log.settle_with_lazy()?;
+        let log = place.reopen(log)?;
         diagnose(&log, &batches[..count], count)?;
     }
     Ok(())
@@ -255,8 +255,8 @@ fn reopen_after_each<O: FnMut() -> S, S: LogStorage>(
     require_new(&log)?;
     for (at, batch) in batches.iter().enumerate() {
         log.submit(batch.clone())?;
-        log.settle_with_hints()?;
-        log = place.again(log)?;
+        log.settle_with_lazy()?;
+        log = place.reopen(log)?;
         diagnose(&log, &batches[..=at], at + 1)?;
     }
     Ok(())
@@ -264,7 +264,7 @@ fn reopen_after_each<O: FnMut() -> S, S: LogStorage>(
 
 fn require_new<S: LogStorage>(log: &Driven<S>) -> Result<(), Broken> {
     require(log.outline == LogSummary::default(), ATTACHED, || {
-        format!("a new log is not empty: {:?}; does `fresh` make a new place each time?", log.outline)
+        format!("a new log is not empty: {:?}; `fresh` must create a new location each time", log.outline)
     })
 }
 

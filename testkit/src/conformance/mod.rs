@@ -30,7 +30,7 @@
 //! A call that fails panics with one line, which names the violated guarantee (a "promise" in the message) and the observation:
 //!
 //! ```text
-//! LogStorage promise 2 (Durable): batch 3 of 3 was reported durable and is not there when the log is opened again
+//! LogStorage promise 2 (Durable): batch 3 of 3 was reported durable and is not there when the log is opened reopen
 //! ```
 //!
 //! # Running single checks
@@ -102,7 +102,7 @@ pub(crate) fn require(
 }
 
 /// Panics with a one-line message if `result` is a violation.
-fn insist(result: Result<(), Broken>) {
+fn panic_on_violation(result: Result<(), Broken>) {
     if let Err(broken) = result {
         panic!("{broken}");
     }
@@ -118,7 +118,7 @@ where
     O: FnMut() -> S,
     S: LogStorage,
 {
-    insist(log_storage::all(fresh));
+    panic_on_violation(log_storage::all(fresh));
 }
 
 /// Checks the guarantees of a log that loses its contents when it is dropped: all except those about reopening.
@@ -126,7 +126,7 @@ where
 /// # Panics
 /// If a guarantee is violated.
 pub fn volatile_log_storage<S: LogStorage>(make: impl FnMut() -> S) {
-    insist(log_storage::all_volatile(make));
+    panic_on_violation(log_storage::all_volatile(make));
 }
 
 /// Checks all guarantees of a durable log's snapshot storage. `fresh` works as for [`log_storage`](fn@log_storage).
@@ -138,7 +138,7 @@ where
     O: FnMut() -> S,
     S: LogStorage,
 {
-    insist(snapshot_storage::all(fresh));
+    panic_on_violation(snapshot_storage::all(fresh));
 }
 
 /// Checks the guarantees of the snapshot storage of a log that loses its contents when it is dropped.
@@ -146,7 +146,7 @@ where
 /// # Panics
 /// If a guarantee is violated.
 pub fn volatile_snapshot_storage<S: LogStorage>(make: impl FnMut() -> S) {
-    insist(snapshot_storage::all_volatile(make));
+    panic_on_violation(snapshot_storage::all_volatile(make));
 }
 
 /// Checks all guarantees of a transport. `make` returns the unattached transports of nodes 1, 2 and 3, in this order, which must be able to
@@ -155,7 +155,7 @@ pub fn volatile_snapshot_storage<S: LogStorage>(make: impl FnMut() -> S) {
 /// # Panics
 /// If a guarantee is violated.
 pub async fn transport<T: Transport>(make: impl AsyncFnMut() -> [T; 3]) {
-    insist(transport::all(make).await);
+    panic_on_violation(transport::all(make).await);
 }
 
 /// Checks all guarantees of an engine with these options, on a cluster of 3 members.
@@ -163,7 +163,7 @@ pub async fn transport<T: Transport>(make: impl AsyncFnMut() -> [T; 3]) {
 /// # Panics
 /// If a guarantee is violated.
 pub fn engine<E: Engine>(options: &E::Options) {
-    insist(engine::all::<E>(options));
+    panic_on_violation(engine::all::<E>(options));
 }
 
 /// Checks all guarantees of a state machine. `make` returns the initial state. `commands` returns the commands to apply, which should cover
@@ -172,5 +172,5 @@ pub fn engine<E: Engine>(options: &E::Options) {
 /// # Panics
 /// If a guarantee is violated.
 pub fn state_machine<S: StateMachine>(make: impl Fn() -> S, commands: impl Fn() -> Vec<S::Command>) {
-    insist(state_machine::all(make, commands));
+    panic_on_violation(state_machine::all(make, commands));
 }

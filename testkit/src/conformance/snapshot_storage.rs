@@ -16,7 +16,7 @@ use super::{Broken, require};
 const ALL_OR_NOTHING: &str = "SnapshotStorage promise 1 (All or nothing)";
 const NEWEST_WINS: &str = "SnapshotStorage promise 2 (Newest wins)";
 const READER_STAYS_WHOLE: &str = "SnapshotStorage promise 4 (A reader stays whole)";
-const GONE_ON_WITH: &str = "SnapshotStorage promise 5 (Gone on with as it was)";
+const RESUMABLE: &str = "SnapshotStorage promise 5 (Gone on with as it was)";
 const READ_AT: &str = "SnapshotReader::read_at (bounds)";
 
 /// Checks all guarantees that are observable through the trait.
@@ -34,7 +34,7 @@ pub fn all<O: FnMut() -> S, S: LogStorage>(mut fresh: impl FnMut() -> O) -> Resu
 pub fn all_volatile<S: LogStorage>(mut make: impl FnMut() -> S) -> Result<(), Broken> {
     let mut fresh = || {
         let mut log = Some(make());
-        move || log.take().expect("a log that forgets is opened once")
+        move || log.take().expect("a volatile log is opened only once")
     };
     check_all(&mut fresh, false)
 }
@@ -46,12 +46,12 @@ fn check_all<O: FnMut() -> S, S: LogStorage>(
     read_at(fresh)?;
     check_all_or_nothing(fresh(), reopens)?;
     check_newest_wins(fresh(), reopens)?;
-    check_gone_on_with(fresh(), reopens)?;
+    check_resumable(fresh(), reopens)?;
     a_reader_stays_whole(fresh)
 }
 
 /// A snapshot storage under test, and the open log that it belongs to.
-struct Shelf<S> {
+struct Snapshots<S> {
     promise: &'static str,
     storage: Box<dyn SnapshotStorage>,
     /// Declared last, so that the snapshot storage is dropped first.
@@ -60,7 +60,7 @@ struct Shelf<S> {
 
 type Writer = Box<dyn SnapshotWriter>;
 
-impl<S: LogStorage> Shelf<S> {
+impl<S: LogStorage> Snapshots<S> {
     fn open(mut log: S, promise: &'static str) -> Result<Self, Broken> {
         let attached = log.attach(&identity());
         attached.map_err(|error| Broken::new(promise, format!("the log cannot be attached: {error}")))?;
@@ -176,31 +176,31 @@ pub fn all_or_nothing<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -
 fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
     let (first, second, large) =
         (contents(1, 5_000), contents(2, 70_000), contents(3, 3 * SNAPSHOT_CHUNK_BYTES_MAX / 2));
-    let mut shelf = Shelf::open(open(), ALL_OR_NOTHING)?;
-    shelf.expect_none("on a new storage")?;
-    let writer = shelf.begin(5, &first)?;
-    shelf.expect_none("with one unfinished")?;
+    let mut snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
+    snapshots.expect_none("on a new storage")?;
+    let writer = snapshots.begin(5, &first)?;
+    snapshots.expect_none("with one unfinished")?;
     drop(writer);
-    shelf.expect_none("with one abandoned")?;
-    shelf.keep(5, &first)?;
-    shelf.expect("once it was finished", 5, &first)?;
-    let writer = shelf.begin(8, &second)?;
-    shelf.expect("with a newer one unfinished", 5, &first)?;
+    snapshots.expect_none("with one abandoned")?;
+    snapshots.keep(5, &first)?;
+    snapshots.expect("once it was finished", 5, &first)?;
+    let writer = snapshots.begin(8, &second)?;
+    snapshots.expect("with a newer one unfinished", 5, &first)?;
     drop(writer);
-    shelf.expect("with a newer one abandoned", 5, &first)?;
+    snapshots.expect("with a newer one abandoned", 5, &first)?;
     if reopens {
         // Simulates a crash: the writer is neither finished nor dropped.
-        std::mem::forget(shelf.begin(8, &second)?);
-        drop(shelf);
-        shelf = Shelf::open(open(), ALL_OR_NOTHING)?;
-        shelf.expect("after it was opened again with a newer one unfinished", 5, &first)?;
+        std::mem::forget(snapshots.begin(8, &second)?);
+        drop(snapshots);
+        snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
+        snapshots.expect("after it was opened again with a newer one unfinished", 5, &first)?;
     }
-    shelf.keep(8, &large)?;
-    shelf.expect("once it was finished", 8, &large)?;
+    snapshots.keep(8, &large)?;
+    snapshots.expect("once it was finished", 8, &large)?;
     if reopens {
-        drop(shelf);
-        shelf = Shelf::open(open(), ALL_OR_NOTHING)?;
-        shelf.expect("after it was opened again", 8, &large)?;
+        drop(snapshots);
+        snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
+        snapshots.expect("after it was opened again", 8, &large)?;
     }
     Ok(())
 }
@@ -214,51 +214,51 @@ pub fn newest_wins<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O
 }
 
 fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
-    let mut shelf = Shelf::open(open(), NEWEST_WINS)?;
-    shelf.keep(10, &contents(10, 300))?;
-    shelf.keep(7, &contents(7, 200))?;
-    shelf.expect("after one of 10 and then one of 7", 10, &contents(10, 300))?;
-    let (older, newer) = (shelf.begin(20, &contents(20, 100))?, shelf.begin(30, &contents(30, 0))?);
-    shelf.finish(newer)?;
-    shelf.finish(older)?;
-    shelf.expect("after 30 was finished before 20", 30, &contents(30, 0))?;
+    let mut snapshots = Snapshots::open(open(), NEWEST_WINS)?;
+    snapshots.keep(10, &contents(10, 300))?;
+    snapshots.keep(7, &contents(7, 200))?;
+    snapshots.expect("after one of 10 and then one of 7", 10, &contents(10, 300))?;
+    let (older, newer) = (snapshots.begin(20, &contents(20, 100))?, snapshots.begin(30, &contents(30, 0))?);
+    snapshots.finish(newer)?;
+    snapshots.finish(older)?;
+    snapshots.expect("after 30 was finished before 20", 30, &contents(30, 0))?;
     if reopens {
-        drop(shelf);
-        shelf = Shelf::open(open(), NEWEST_WINS)?;
-        shelf.expect("after it was opened again", 30, &contents(30, 0))?;
+        drop(snapshots);
+        snapshots = Snapshots::open(open(), NEWEST_WINS)?;
+        snapshots.expect("after it was opened again", 30, &contents(30, 0))?;
     }
-    shelf.keep(300, &contents(44, 64))?;
-    shelf.expect("after one of 300", 300, &contents(44, 64))
+    snapshots.keep(300, &contents(44, 64))?;
+    snapshots.expect("after one of 300", 300, &contents(44, 64))
 }
 
 /// Checks guarantee 5: a resumed transfer continues only a prefix of the same snapshot from the same disk.
 ///
 /// # Errors
 /// A description of the violation.
-pub fn gone_on_with<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    check_gone_on_with(fresh(), true)
+pub fn resumable<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+    check_resumable(fresh(), true)
 }
 
-fn check_gone_on_with<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
+fn check_resumable<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
     let large = 5 * SNAPSHOT_CHUNK_BYTES_MAX / 2;
     let (first, other) = (contents(1, large), contents(2, large));
-    let mut shelf = Shelf::open(open(), GONE_ON_WITH)?;
-    drop(shelf.receive(5, 7, &first, large / 2)?);
-    shelf.expect_none("with one received in part")?;
+    let mut snapshots = Snapshots::open(open(), RESUMABLE)?;
+    drop(snapshots.receive(5, 7, &first, large / 2)?);
+    snapshots.expect_none("with one received in part")?;
     if reopens {
-        drop(shelf);
-        shelf = Shelf::open(open(), GONE_ON_WITH)?;
+        drop(snapshots);
+        snapshots = Snapshots::open(open(), RESUMABLE)?;
     }
-    shelf.finish(shelf.receive(5, 7, &first, large)?)?;
-    shelf.expect("once all of it was received", 5, &first)?;
-    drop(shelf.receive(8, 7, &first, large / 2)?);
+    snapshots.finish(snapshots.receive(5, 7, &first, large)?)?;
+    snapshots.expect("once all of it was received", 5, &first)?;
+    drop(snapshots.receive(8, 7, &first, large / 2)?);
     if reopens {
-        std::mem::forget(shelf.receive(8, 7, &first, large / 2)?);
-        drop(shelf);
-        shelf = Shelf::open(open(), GONE_ON_WITH)?;
+        std::mem::forget(snapshots.receive(8, 7, &first, large / 2)?);
+        drop(snapshots);
+        snapshots = Snapshots::open(open(), RESUMABLE)?;
     }
-    shelf.finish(shelf.receive(8, 9, &other, large)?)?;
-    shelf.expect("once one of the same mark was received from another disk", 8, &other)
+    snapshots.finish(snapshots.receive(8, 9, &other, large)?)?;
+    snapshots.expect("once one of the same mark was received from another disk", 8, &other)
 }
 
 /// Checks guarantee 4: an open snapshot can be read to its end, even if newer snapshots are finished meanwhile.
@@ -269,21 +269,21 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     fresh: &mut impl FnMut() -> O,
 ) -> Result<(), Broken> {
     let mut open = fresh();
-    let shelf = Shelf::open(open(), READER_STAYS_WHOLE)?;
+    let snapshots = Snapshots::open(open(), READER_STAYS_WHOLE)?;
     let old = contents(1, 40_000);
-    shelf.keep(5, &old)?;
-    let reader = shelf.newest()?;
-    let begun = shelf.done("read_at", wait(reader.read_at(0, 1_000)))?;
+    snapshots.keep(5, &old)?;
+    let reader = snapshots.newest()?;
+    let begun = snapshots.done("read_at", wait(reader.read_at(0, 1_000)))?;
     for index in [9, 12] {
-        shelf.keep(index, &contents(index, 50_000))?;
+        snapshots.keep(index, &contents(index, 50_000))?;
     }
-    let rest = shelf.read(&*reader, begun.len() as u64, 4_096)?;
+    let rest = snapshots.read(&*reader, begun.len() as u64, 4_096)?;
     require(
         [&begun[..], &rest[..]].concat() == old && reader.mark().index.0 == 5,
         READER_STAYS_WHOLE,
         || "a reader of the older snapshot read other bytes once newer ones were finished".to_owned(),
     )?;
-    shelf.expect("with a reader of an older one open", 12, &contents(12, 50_000))
+    snapshots.expect("with a reader of an older one open", 12, &contents(12, 50_000))
 }
 
 /// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no bytes at the end.
@@ -292,15 +292,15 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
 /// A description of the violation.
 pub fn read_at<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut open = fresh();
-    let shelf = Shelf::open(open(), READ_AT)?;
+    let snapshots = Snapshots::open(open(), READ_AT)?;
     let bytes = contents(9, 10_007);
-    shelf.keep(3, &bytes)?;
-    let reader = shelf.newest()?;
+    snapshots.keep(3, &bytes)?;
+    let reader = snapshots.newest()?;
     require(reader.len() == 10_007, READ_AT, || {
         format!("10007 bytes were written, it has {}", reader.len())
     })?;
     for (from, step) in [(0, 1_000), (0, 20_000), (4_095, 700), (9_999, 1), (10_006, 5), (10_007, 5)] {
-        let read = shelf.read(&*reader, from, step)?;
+        let read = snapshots.read(&*reader, from, step)?;
         require(read == bytes[from as usize..], READ_AT, || {
             format!(
                 "{} bytes were read from {from} on in steps of {step}, and not what was written there",
@@ -310,3 +310,7 @@ pub fn read_at<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) ->
     }
     Ok(())
 }
+
+// Released name.
+#[doc(hidden)]
+pub use self::resumable as gone_on_with;

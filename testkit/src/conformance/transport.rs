@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, EngineName, Frame, Identity, Lane, NodeId, SendError, Transport};
 
 use super::trio::{Trio, frame};
-use super::waiting::PATIENCE;
+use super::waiting::TIMEOUT;
 use super::workload::identity_of;
 use super::{Broken, require};
 
@@ -18,7 +18,7 @@ const ORDER: &str =
     "Transport promise 2 (a good one keeps order within a lane and loses only with a connection)";
 const BOUNDED: &str = "Transport promise 3 (Bounded)";
 const LANES: &str = "Transport promise 4 (Lanes)";
-const STRANGERS: &str = "Transport promise 5 (Strangers are refused)";
+const FOREIGN_PEERS: &str = "Transport promise 5 (Strangers are refused)";
 const UNKNOWN_PEER: &str = "Transport::send (a frame for an unknown peer is refused)";
 
 /// Bytes that a queue may accept before it counts as unbounded.
@@ -26,7 +26,7 @@ const QUEUE_BYTES_MAX: usize = 1 << 30;
 /// Size of the frames that fill a queue, in bytes.
 const LARGE: usize = 1 << 20;
 /// Time that the suite waits for frames that must not arrive.
-const SILENCE: Duration = Duration::from_millis(500);
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
 /// Checks all guarantees.
 ///
@@ -39,7 +39,7 @@ pub async fn all<T: Transport>(mut make: impl AsyncFnMut() -> [T; 3]) -> Result<
     lanes(make).await?;
     unknown_peer(make).await?;
     bounded(make).await?;
-    strangers_are_refused(make).await?;
+    foreign_peers_are_refused(make).await?;
     refusals_are_reported(make).await
 }
 
@@ -70,7 +70,7 @@ pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 
             trio.must_send(from, to, lane, frame(&format!("{from} to {to}"), &format!("{lane:?}")))?;
         }
     }
-    trio.until(SILENCE, |_| false).await.map(drop)
+    trio.until(QUIET_PERIOD, |_| false).await.map(drop)
 }
 
 /// Checks a recommended property beyond the guarantees: while a connection lasts, a lane keeps its order and loses no frame.
@@ -92,7 +92,7 @@ pub async fn order_within_a_lane<T: Transport>(make: &mut impl AsyncFnMut() -> [
             let ours = trio.arrived(1, 2).filter(|frame| frame.head == name.as_bytes());
             ours.filter_map(|frame| std::str::from_utf8(&frame.body).ok()?.parse().ok()).collect()
         };
-        let complete = trio.until(PATIENCE, |trio| numbers(trio).len() >= COUNT).await?;
+        let complete = trio.until(TIMEOUT, |trio| numbers(trio).len() >= COUNT).await?;
         let numbers = numbers(&trio);
         let behind = numbers.windows(2).find(|pair| pair[0] >= pair[1]);
         require(behind.is_none(), ORDER, || {
@@ -131,7 +131,7 @@ pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Resu
         }
         let first = frame("urgent", "");
         trio.must_send(1, 2, urgent, first.clone())?;
-        let came = trio.until(PATIENCE, |trio| trio.arrived(1, 2).any(|frame| *frame == first)).await?;
+        let came = trio.until(TIMEOUT, |trio| trio.arrived(1, 2).any(|frame| *frame == first)).await?;
         require(came, LANES, || {
             format!("a frame in the lane {urgent:?} did not arrive with {other:?} filled")
         })?;
@@ -150,9 +150,9 @@ pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Resu
 pub async fn unknown_peer<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &cluster(), UNKNOWN_PEER)?;
     trio.link(1, 2).await?;
-    let told = trio.send(1, 99, Lane::Control, frame("to nobody", ""));
-    require(told == Err(SendError::UnknownPeer), UNKNOWN_PEER, || {
-        format!("a frame to node 99, which has no address, was answered with {told:?}")
+    let result = trio.send(1, 99, Lane::Control, frame("to nobody", ""));
+    require(result == Err(SendError::UnknownPeer), UNKNOWN_PEER, || {
+        format!("a frame to node 99, which has no address, was answered with {result:?}")
     })
 }
 
@@ -166,11 +166,11 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
         trio.link(1, 2).await?;
         let most = trio.frame_bytes_max(1);
         if most < QUEUE_BYTES_MAX / 4 {
-            let told =
+            let result =
                 trio.send(1, 2, lane, Frame { head: Bytes::new(), body: Bytes::from(vec![0; most + 1]) });
             // The transport may accept the frame, because other members may have a higher limit.
-            require(matches!(told, Ok(()) | Err(SendError::TooLarge)), BOUNDED, || {
-                format!("a frame of {} bytes, with {most} the most, was answered with {told:?}", most + 1)
+            require(matches!(result, Ok(()) | Err(SendError::TooLarge)), BOUNDED, || {
+                format!("a frame of {} bytes, with {most} the most, was answered with {result:?}", most + 1)
             })?;
         }
         let fill = Frame { head: Bytes::new(), body: Bytes::from(vec![1; most.min(LARGE)]) };
@@ -185,7 +185,7 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
             })?;
         };
         require(full == SendError::Full, BOUNDED, || {
-            format!("the lane {lane:?} was filled, and told {full:?}")
+            format!("the lane {lane:?} was full, and `send` returned {full:?}")
         })?;
         trio.link(1, 2).await?;
     }
@@ -196,12 +196,12 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
 ///
 /// # Errors
 /// A description of the violation.
-pub async fn strangers_are_refused<T: Transport>(
+pub async fn foreign_peers_are_refused<T: Transport>(
     make: &mut impl AsyncFnMut() -> [T; 3],
 ) -> Result<(), Broken> {
-    let mut trio = Trio::attach(make().await, &strangers(), STRANGERS)?;
+    let mut trio = Trio::attach(make().await, &foreign_identities(), FOREIGN_PEERS)?;
     for _ in 0..3 {
-        knock(&mut trio).await?;
+        send_between_all(&mut trio).await?;
     }
     Ok(())
 }
@@ -213,49 +213,46 @@ pub async fn strangers_are_refused<T: Transport>(
 pub async fn refusals_are_reported<T: Transport>(
     make: &mut impl AsyncFnMut() -> [T; 3],
 ) -> Result<(), Broken> {
-    let mut trio = Trio::attach(make().await, &strangers(), STRANGERS)?;
-    let told = |trio: &Trio<T>| {
-        let told = |a: u64, b: u64| !trio.refused(a).is_empty() || !trio.refused(b).is_empty();
-        told(1, 2) && told(1, 3)
+    let mut trio = Trio::attach(make().await, &foreign_identities(), FOREIGN_PEERS)?;
+    let result = |trio: &Trio<T>| {
+        let result = |a: u64, b: u64| !trio.refused(a).is_empty() || !trio.refused(b).is_empty();
+        result(1, 2) && result(1, 3)
     };
-    for _ in 0..PATIENCE.as_millis() / SILENCE.as_millis() {
-        knock(&mut trio).await?;
-        if told(&trio) {
+    for _ in 0..TIMEOUT.as_millis() / QUIET_PERIOD.as_millis() {
+        send_between_all(&mut trio).await?;
+        if result(&trio) {
             break;
         }
     }
-    require(told(&trio), STRANGERS, || "they were, and no `Arrival::Refused` reported it".to_owned())?;
-    let wordless = (1..=3).flat_map(|node| trio.refused(node)).any(|reason| reason.trim().is_empty());
-    require(!wordless, STRANGERS, || "a refusal gives no reason".to_owned())
-}
-
-/// The former name of [`refusals_are_reported`].
-///
-/// # Errors
-/// As there.
-#[deprecated(note = "it is called `refusals_are_reported`")]
-pub async fn refusals_are_told<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
-    refusals_are_reported(make).await
+    require(result(&trio), FOREIGN_PEERS, || "they were, and no `Arrival::Refused` reported it".to_owned())?;
+    let has_empty_reason = (1..=3).flat_map(|node| trio.refused(node)).any(|reason| reason.trim().is_empty());
+    require(!has_empty_reason, FOREIGN_PEERS, || "a refusal gives no reason".to_owned())
 }
 
 /// Returns 3 identities, each pair of which differs in cluster or engine.
-fn strangers() -> [Identity; 3] {
+fn foreign_identities() -> [Identity; 3] {
     let [one, two, three] = cluster();
     let other = ClusterName::new("another").expect("a name of 7 bytes");
     [one, Identity { cluster: other, ..two }, Identity { engine: EngineName("another"), ..three }]
 }
 
 /// Sends frames between all nodes, and checks that no frame arrives.
-async fn knock<T: Transport>(trio: &mut Trio<T>) -> Result<(), Broken> {
+async fn send_between_all<T: Transport>(trio: &mut Trio<T>) -> Result<(), Broken> {
     for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
         for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
             // `send` may accept or reject the frame.
-            let _ = trio.send(from, to, lane, frame("from a stranger", ""));
+            let _ = trio.send(from, to, lane, frame("from a foreign peer", ""));
         }
     }
-    let arrived = trio.until(SILENCE, |trio| (1..=3).any(|node| trio.arrivals(node) > 0)).await?;
-    require(!arrived, STRANGERS, || {
+    let arrived = trio.until(QUIET_PERIOD, |trio| (1..=3).any(|node| trio.arrivals(node) > 0)).await?;
+    require(!arrived, FOREIGN_PEERS, || {
         let node = (1..=3).find(|node| trio.arrivals(*node) > 0).map(NodeId);
         format!("a frame of another cluster or engine arrived at {node:?}")
     })
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    foreign_peers_are_refused as strangers_are_refused, refusals_are_reported as refusals_are_told,
+};

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportEvent};
 
-use super::waiting::{PATIENCE, Ticker};
+use super::waiting::{TIMEOUT, Ticker};
 use super::{Broken, require};
 
 /// Interval at which a frame is resent until it arrives. A transport may lose frames.
-const AGAIN: Duration = Duration::from_millis(100);
+const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum time that counts towards a timeout between 2 polls. [`Ticker`] causes a poll every few milliseconds.
-const STANDSTILL: Duration = Duration::from_millis(50);
+const POLL_GAP_MAX: Duration = Duration::from_millis(50);
 
 const NOTHING_INVENTED: &str = "Transport promise 1 (Nothing invented)";
 
@@ -114,14 +114,14 @@ impl<T: Transport> Trio<T> {
     /// because no frame can arrive then.
     pub(crate) async fn until(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         holds: impl Fn(&Self) -> bool,
     ) -> Result<bool, Broken> {
-        let (mut waited, mut looked) = (Duration::ZERO, Instant::now());
+        let (mut waited, mut polled_at) = (Duration::ZERO, Instant::now());
         poll_fn(|cx| {
-            self.ticker.remind(cx);
-            waited += looked.elapsed().min(STANDSTILL);
-            looked = Instant::now();
+            self.ticker.register(cx);
+            waited += polled_at.elapsed().min(POLL_GAP_MAX);
+            polled_at = Instant::now();
             for at in 0..self.ends.len() {
                 while let Poll::Ready(arrival) = self.ends[at].transport.poll_arrival(cx) {
                     if let Err(broken) = self.take(at, arrival) {
@@ -134,7 +134,7 @@ impl<T: Transport> Trio<T> {
             }
             if holds(self) {
                 Poll::Ready(Ok(true))
-            } else if waited >= patience {
+            } else if waited >= timeout {
                 Poll::Ready(Ok(false))
             } else {
                 Poll::Pending
@@ -171,7 +171,7 @@ impl<T: Transport> Trio<T> {
         lane: Lane,
         frame: Frame,
     ) -> Result<(), Broken> {
-        for _ in 0..PATIENCE.as_millis() / AGAIN.as_millis() {
+        for _ in 0..TIMEOUT.as_millis() / RESEND_INTERVAL.as_millis() {
             match self.send(from, to, lane, frame.clone()) {
                 Ok(()) | Err(SendError::Full | SendError::Unreachable) => {}
                 Err(error) => {
@@ -182,11 +182,12 @@ impl<T: Transport> Trio<T> {
                     return Err(Broken::new(self.promise, what));
                 }
             }
-            if self.until(AGAIN, |trio| trio.arrived(from, to).any(|found| *found == frame)).await? {
+            if self.until(RESEND_INTERVAL, |trio| trio.arrived(from, to).any(|found| *found == frame)).await?
+            {
                 return Ok(());
             }
         }
-        let (head, body, wait) = (frame.head.len(), frame.body.len(), PATIENCE.as_secs());
+        let (head, body, wait) = (frame.head.len(), frame.body.len(), TIMEOUT.as_secs());
         let what = format!(
             "a frame of {head} and {body} bytes, sent again and again, did not get from node {from} to node {to} within {wait} s"
         );

@@ -8,7 +8,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 /// Time that a suite waits for an expected event.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval at which a [`Ticker`] wakes its task.
 const TICK: Duration = Duration::from_millis(10);
@@ -22,9 +22,9 @@ impl Wake for Unpark {
 }
 
 /// Blocks this thread on `future`. Returns `None` after `timeout`.
-pub(crate) fn wait_up_to<T>(patience: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) fn wait_up_to<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -40,8 +40,8 @@ pub(crate) fn wait_up_to<T>(patience: Duration, future: impl Future<Output = T>)
 
 /// Blocks this thread on `future`. Returns an error after [`TIMEOUT`].
 pub(crate) fn wait<T>(future: impl Future<Output = T>) -> Result<T, String> {
-    wait_up_to(PATIENCE, future)
-        .ok_or_else(|| format!("nothing came within {} s; was the waker woken?", PATIENCE.as_secs()))
+    wait_up_to(TIMEOUT, future)
+        .ok_or_else(|| format!("nothing came within {} s; was the waker woken?", TIMEOUT.as_secs()))
 }
 
 /// Wakes a task on any runtime every few milliseconds, so that the task can check its timeout.
@@ -63,7 +63,11 @@ impl Ticker {
     }
 
     /// Registers the current task to be woken at the next tick.
-    pub(crate) fn remind(&self, cx: &Context<'_>) {
+    pub(crate) fn register(&self, cx: &Context<'_>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
     }
 }
+
+// Released name.
+#[doc(hidden)]
+pub use self::TIMEOUT as PATIENCE;

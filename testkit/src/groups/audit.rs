@@ -9,8 +9,8 @@ use consensus_api::{
     Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer, WriteSeq,
 };
 
-use super::law::Law;
-use super::record::Record;
+use super::property::Property;
+use super::state::ClusterState;
 use crate::hosts::Process;
 use crate::kernel::disk::{Writes, expect_ready, is_valid_recovery};
 use crate::kernel::image::Image;
@@ -18,24 +18,24 @@ use crate::shared::Shared;
 
 /// The models of all logs on one disk.
 #[derive(Default)]
-pub(super) struct Accounts {
-    logs: BTreeMap<GroupId, Account>,
+pub(super) struct LogModels {
+    logs: BTreeMap<GroupId, LogModel>,
     /// The ids of the logs whose removal has completed.
     removed: BTreeSet<StoreId>,
 }
 
 #[derive(Default)]
-struct Account {
+struct LogModel {
     store: StoreId,
     writes: Writes,
     /// Whether a removal has begun, so that the log may be gone.
-    is_doomed: bool,
+    is_being_removed: bool,
 }
 
-impl Accounts {
+impl LogModels {
     /// Returns whether the group's log has reported the entry at `index` durable, or a snapshot that covers it.
     pub(super) fn holds(&self, group: GroupId, index: Index) -> bool {
-        self.logs.get(&group).is_some_and(|Account { writes: Writes { durable, .. }, .. }| {
+        self.logs.get(&group).is_some_and(|LogModel { writes: Writes { durable, .. }, .. }| {
             let mark = durable.outline().snapshot.as_ref();
             durable.entries().contains_key(&index) || mark.is_some_and(|mark| mark.index >= index)
         })
@@ -49,14 +49,14 @@ impl Accounts {
     /// Compares a newly opened log with its model, and resets the model to the log. Returns a description of any violation.
     fn compare(&mut self, group: GroupId, store: StoreId, found: Image) -> Option<String> {
         let writes = Writes { durable: found.clone(), ..Writes::default() };
-        let known = self.logs.insert(group, Account { store, writes, is_doomed: false });
-        let Account { store: before, writes: Writes { durable: expected, pending }, is_doomed } =
+        let known = self.logs.insert(group, LogModel { store, writes, is_being_removed: false });
+        let LogModel { store: before, writes: Writes { durable: expected, pending }, is_being_removed } =
             known.unwrap_or_default();
         let empty = Image::default();
         if self.removed.contains(&store) {
             return Some(format!("has the id {store} of a log that was removed"));
         }
-        if store != before && (is_doomed || expected.agrees_with(&empty)) {
+        if store != before && (is_being_removed || expected.agrees_with(&empty)) {
             return (!found.agrees_with(&empty)).then(|| format!("is new, and holds {:?}", found.outline()));
         }
         if store != before {
@@ -77,22 +77,22 @@ pub(super) struct Audited<S> {
 #[derive(Clone)]
 pub(super) struct Auditor {
     pub(super) process: Process,
-    pub(super) record: Shared<Record>,
-    pub(super) accounts: Shared<Accounts>,
+    pub(super) state: Shared<ClusterState>,
+    pub(super) models: Shared<LogModels>,
 }
 
 impl Auditor {
     /// Logs a failure in this process. The failure is a violation unless the disk had a fault.
-    pub(super) fn excuse(&self, what: Arguments<'_>) {
-        self.process.tell(what);
+    pub(super) fn report_failure(&self, what: Arguments<'_>) {
+        self.process.log(what);
         if !self.process.may_disk_fail() {
-            self.record.lock().violate(Law::Survival, format_args!("node {} {what}", self.process.id()));
+            self.state.lock().violate(Property::Survival, format_args!("node {} {what}", self.process.id()));
         }
     }
 
-    fn complain(&self, group: GroupId, what: &str) {
+    fn report_violation(&self, group: GroupId, what: &str) {
         let what = format!("the log of node {} {what}", self.process.id());
-        self.record.lock().violate_all(group, [(Law::Disks, what)]);
+        self.state.lock().violate_all(group, [(Property::Disks, what)]);
     }
 }
 
@@ -105,12 +105,12 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
         let recovered = self.storage.attach(identity)?;
-        let accounts = self.auditor.accounts.lock();
-        if accounts.writing() > 1 {
-            self.auditor.record.lock().count("ends amid batches of several groups");
+        let models = self.auditor.models.lock();
+        if models.writing() > 1 {
+            self.auditor.state.lock().count("ends amid batches of several groups");
         }
-        for group in self.storage.groups().into_iter().filter(|group| !accounts.logs.contains_key(group)) {
-            self.auditor.complain(group, "was removed or never created, and is there");
+        for group in self.storage.groups().into_iter().filter(|group| !models.logs.contains_key(group)) {
+            self.auditor.report_violation(group, "was removed or never created, and is there");
         }
         Ok(recovered)
     }
@@ -121,20 +121,20 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
 
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
         // From now on the log may exist on the disk.
-        self.auditor.accounts.lock().logs.entry(group).or_default();
+        self.auditor.models.lock().logs.entry(group).or_default();
         let timer = self.auditor.process.clock().timer();
         Ok(AuditedLog { log: self.storage.log(group)?, group, auditor: self.auditor.clone(), timer })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let (accounts, removal) = (self.auditor.accounts.clone(), self.storage.remove(group));
-        accounts.lock().logs.entry(group).and_modify(|log| log.is_doomed = true);
+        let (models, removal) = (self.auditor.models.clone(), self.storage.remove(group));
+        models.lock().logs.entry(group).and_modify(|log| log.is_being_removed = true);
         Box::pin(async move {
             removal.await?;
-            let mut accounts = accounts.lock();
-            if accounts.logs.get(&group).is_some_and(|log| log.is_doomed) {
-                let store = accounts.logs.remove(&group).map(|log| log.store);
-                accounts.removed.extend(store);
+            let mut models = models.lock();
+            if models.logs.get(&group).is_some_and(|log| log.is_being_removed) {
+                let store = models.logs.remove(&group).map(|log| log.store);
+                models.removed.extend(store);
             }
             Ok(())
         })
@@ -143,9 +143,9 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
     fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
         let before = overdue.len();
         let worked = self.storage.poll_work(cx, overdue);
-        worked.inspect_err(|error| self.auditor.excuse(format_args!("cannot write: {error}")))?;
+        worked.inspect_err(|error| self.auditor.report_failure(format_args!("cannot write: {error}")))?;
         if overdue.len() > before {
-            self.auditor.record.lock().count("compactions that a storage asked for");
+            self.auditor.state.lock().count("compactions that a storage asked for");
         }
         Ok(())
     }
@@ -160,13 +160,13 @@ pub(super) struct AuditedLog<L> {
 }
 
 impl<L: LogStorage> AuditedLog<L> {
-    fn with_account(&self, change: impl FnOnce(&mut Account)) {
-        self.auditor.accounts.lock().logs.get_mut(&self.group).map(change);
+    fn with_model(&self, change: impl FnOnce(&mut LogModel)) {
+        self.auditor.models.lock().logs.get_mut(&self.group).map(change);
     }
 
     fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Auditor { process, record, .. } = &self.auditor;
-        let until = record.lock().place(self.group, process.id()).map(|place| place.stalled_until);
+        let Auditor { process, state, .. } = &self.auditor;
+        let until = state.lock().placement(self.group, process.id()).map(|placement| placement.stalled_until);
         let left = until.unwrap_or_default().saturating_sub(process.now());
         self.timer.poll_until(cx, process.clock().now() + left)
     }
@@ -179,20 +179,20 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
         let (recovered, reader) = (self.log.attach(identity)?, self.log.reader());
         let entries = expect_ready(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
         let found = Image::of(recovered.outline.clone(), entries?);
-        let wrong = self.auditor.accounts.lock().compare(self.group, recovered.store, found);
-        wrong.into_iter().for_each(|what| self.auditor.complain(self.group, &what));
+        let wrong = self.auditor.models.lock().compare(self.group, recovered.store, found);
+        wrong.into_iter().for_each(|what| self.auditor.report_violation(self.group, &what));
         Ok(recovered)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.with_account(|account| account.writes.pending.push_back((seq, batch.clone())));
+        self.with_model(|model| model.writes.pending.push_back((seq, batch.clone())));
         self.log.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         std::task::ready!(self.poll_stall(cx));
         self.log.poll_durable(cx).map_ok(|durable| {
-            self.with_account(|account| account.writes.complete_through(durable));
+            self.with_model(|model| model.writes.complete_through(durable));
             durable
         })
     }

@@ -7,13 +7,13 @@ use std::time::Duration;
 use consensus_api::{Engine, Error, GroupId, Index, NodeId, Role};
 use node::{ReadLevel, Status};
 
-use super::audit::{Accounts, Auditor};
+use super::audit::{Auditor, LogModels};
 use super::leadership::Leadership;
 use super::plan::Plan;
-use super::record::{Group, Record};
 use super::replacement::Replacement;
 use super::service::Service;
-use super::view::{Fitness, ReplicaView, Situation, View};
+use super::state::{ClusterState, Group};
+use super::view::{ActiveFaults, MemberHealth, ReplicaView, View};
 use crate::hosts::{Boot, Disk, Health, Simulation, Task, bundle};
 use crate::recording::{Event, Kind, Recording};
 use crate::shared::Shared;
@@ -23,7 +23,7 @@ pub struct Cluster<E: Engine> {
     /// The underlying simulation, for injecting faults. Advance time through the cluster's methods, because only they run the checkers.
     pub simulation: Simulation<Service<E>>,
     pub(super) plan: Plan,
-    pub(super) record: Shared<Record>,
+    pub(super) state: Shared<ClusterState>,
     /// The longest election timeout.
     pub(super) timeout: Duration,
     pub(super) leaderships: BTreeMap<GroupId, Leadership>,
@@ -37,22 +37,23 @@ pub struct Cluster<E: Engine> {
 impl<E: Engine> Cluster<E> {
     /// Starts the plan's groups, and injects no fault. `disk` creates each machine's disk from a seed.
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
-        let record = Shared::new(Record::new(&plan));
-        let accounts: Vec<Shared<Accounts>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
-        let (seen, host_config, config) = (record.clone(), plan.host_config, plan.config.clone());
+        let state = Shared::new(ClusterState::new(&plan));
+        let models: Vec<Shared<LogModels>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
+        let (seen, host_config, config) = (state.clone(), plan.host_config, plan.config.clone());
         let program = move |boot: Boot<D::Storage>| {
-            let (process, accounts) = (boot.process.clone(), accounts[boot.process.id().0 as usize].clone());
-            let auditor = Auditor { process, record: seen.clone(), accounts };
+            let (process, models) = (boot.process.clone(), models[boot.process.id().0 as usize].clone());
+            let auditor = Auditor { process, state: seen.clone(), models };
             let (config, options) = (config.clone(), options.clone());
             async move {
                 let booted = Service::boot(boot, auditor.clone(), host_config, config, options);
-                Ok(booted.inspect_err(|error| auditor.excuse(format_args!("cannot start: {error}")))?)
+                Ok(booted
+                    .inspect_err(|error| auditor.report_failure(format_args!("cannot start: {error}")))?)
             }
         };
         let simulation = Simulation::new(plan.setup.clone(), disk, program);
         let timeout = plan.config.election_timeout_max;
         let (leaderships, views, replacements) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { simulation, plan, record, timeout, leaderships, views, replacements, recorded_group: None }
+        Self { simulation, plan, state, timeout, leaderships, views, replacements, recorded_group: None }
     }
 
     /// Records the run into `recording` from now on; [`Simulation::take_recording`] returns the result. The lanes of the nodes show the
@@ -64,12 +65,12 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns all groups.
     pub fn groups(&self) -> Vec<GroupId> {
-        self.record.lock().groups.keys().copied().collect()
+        self.state.lock().groups.keys().copied().collect()
     }
 
     /// Returns the hosts that should run a replica of `group`.
     pub fn members(&self, group: impl Into<GroupId>) -> Vec<NodeId> {
-        self.record.lock().group(group.into()).places.keys().copied().collect()
+        self.state.lock().group(group.into()).placements.keys().copied().collect()
     }
 
     /// Returns the state of the running replicas of `group` at the checkers' last poll.
@@ -86,12 +87,12 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the number of commands in each replica's state, as of its last applied command. Unlike a status, this number never lags.
     pub fn applied(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, usize> {
-        self.record.lock().group(group.into()).applied.clone()
+        self.state.lock().group(group.into()).applied.clone()
     }
 
     /// Returns the number of hits of a coverage mark, named as in [`Report::counts`](super::Report::counts).
     pub fn count(&self, what: &str) -> u64 {
-        self.record.lock().counts.get(what).copied().unwrap_or(0)
+        self.state.lock().counts.get(what).copied().unwrap_or(0)
     }
 
     /// Returns the status of a replica, if the replica is running.
@@ -110,7 +111,7 @@ impl<E: Engine> Cluster<E> {
         loop {
             let left = end.saturating_sub(self.simulation.now());
             self.simulation.run_for(left.min(self.plan.look_every));
-            self.look();
+            self.poll_replicas();
             if holds(self) {
                 return true;
             }
@@ -167,72 +168,79 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Fails the run if a property was violated.
-    pub(super) fn judge(&self) {
-        let breach = self.record.lock().breach.clone();
-        if let Some((law, what)) = breach {
-            self.simulation.fail(format_args!("{} violates \"{law}\": {what}", E::NAME));
+    pub(super) fn fail_on_violation(&self) {
+        let violation = self.state.lock().violation.clone();
+        if let Some((property, what)) = violation {
+            self.simulation.fail(format_args!("{} violates \"{property}\": {what}", E::NAME));
         }
     }
 
     /// Checks all groups, and starts the replicas that should be running and are not.
-    fn look(&mut self) {
+    fn poll_replicas(&mut self) {
         let simulation = &self.simulation;
         let host = |node| (node, (simulation.health(node), simulation.app(node)));
         let hosts: BTreeMap<_, _> = simulation.nodes().into_iter().map(host).collect();
         for group in self.groups() {
             let view = self.view(group, &hosts);
             let new = || Leadership::new(E::CAPABILITIES, self.timeout, group != GroupId::ZERO);
-            let breaches = self.leaderships.entry(group).or_insert_with(new).check(&view);
-            self.record.lock().violate_all(group, breaches);
-            self.tell_changes(group, &view);
+            let violations = self.leaderships.entry(group).or_insert_with(new).check(&view);
+            self.state.lock().violate_all(group, violations);
+            self.log_changes(group, &view);
             self.views.insert(group, view);
         }
-        self.replacements.values_mut().for_each(|it| it.proceed(&mut self.simulation, &self.record));
-        self.judge();
+        self.replacements.values_mut().for_each(|it| it.proceed(&mut self.simulation, &self.state));
+        self.fail_on_violation();
     }
 
     fn view(&mut self, group: GroupId, hosts: &BTreeMap<NodeId, (Health, Option<Service<E>>)>) -> View {
         let now = self.simulation.now();
-        let (places, busy_at, is_unsettled) = {
-            let mut record = self.record.lock();
-            let Group { places, busy_at, is_changing, unfounded, .. } = record.group(group);
+        let (placements, busy_at, is_unsettled) = {
+            let mut state = self.state.lock();
+            let Group { placements, busy_at, is_changing, not_bootstrapped, .. } = state.group(group);
             let before = self.views.get(&group).map(|view| &view.replicas);
-            unfounded.retain(|node| {
+            not_bootstrapped.retain(|node| {
                 before.and_then(|all| all.get(node)).is_none_or(|it| it.commit == Index::ZERO)
             });
-            (places.clone(), *busy_at, *is_changing || !unfounded.is_empty() || self.simulation.is_stormy())
+            (
+                placements.clone(),
+                *busy_at,
+                *is_changing || !not_bootstrapped.is_empty() || self.simulation.is_network_unreliable(),
+            )
         };
         let mut view = View {
             now,
             busy_at,
-            situation: Situation { is_unsettled, ..Situation::default() },
+            faults: ActiveFaults { is_unsettled, ..ActiveFaults::default() },
             ..View::default()
         };
-        for (node, place) in &places {
+        for (node, placement) in &placements {
             let (health, service) = &hosts[node];
-            let is_due = place.held_until <= now && *health != Health::Paused;
-            let replica = service.as_ref().and_then(|service| self.tend(service, group, is_due));
-            let fitness = match (health, service) {
-                (Health::Down | Health::Paused, _) => Fitness::Silent,
-                (Health::Well, Some(service)) if replica.is_some() && place.stalled_until <= now => {
-                    Fitness::Fit { life: service.process().life(), rests: service.rests }
+            let is_due = placement.held_until <= now && *health != Health::Paused;
+            let replica = service.as_ref().and_then(|service| self.supervise(service, group, is_due));
+            let member_health = match (health, service) {
+                (Health::Down | Health::Paused, _) => MemberHealth::Down,
+                (Health::Well, Some(service)) if replica.is_some() && placement.stalled_until <= now => {
+                    MemberHealth::Healthy {
+                        incarnation: service.process().incarnation(),
+                        quiesces: service.quiesces,
+                    }
                 }
                 (Health::Well, Some(service)) if replica.is_none() && !service.is_stopping(group) => {
-                    Fitness::Silent
+                    MemberHealth::Down
                 }
-                _ => Fitness::Unsure,
+                _ => MemberHealth::Degraded,
             };
-            view.situation.members.insert(*node, fitness);
+            view.faults.members.insert(*node, member_health);
             view.replicas.extend(replica.map(|replica| (*node, replica)));
-            view.situation.cuts.extend(
-                places.keys().filter(|to| self.simulation.is_cut(*node, **to)).map(|to| (*node, *to)),
+            view.faults.cuts.extend(
+                placements.keys().filter(|to| self.simulation.is_cut(*node, **to)).map(|to| (*node, *to)),
             );
         }
         view
     }
 
     /// Returns the state of a running replica. Starts the replica if it is not running and `is_due`.
-    fn tend(&mut self, service: &Service<E>, group: GroupId, is_due: bool) -> Option<ReplicaView> {
+    fn supervise(&mut self, service: &Service<E>, group: GroupId, is_due: bool) -> Option<ReplicaView> {
         let node = service.process().id();
         if let Some(replica) = service.replica(group) {
             let status = replica.watch();
@@ -240,13 +248,13 @@ impl<E: Engine> Cluster<E> {
             let Some(cause) = &status.stopped else {
                 return Some(ReplicaView::of(&status, service.host().resting(group)));
             };
-            service.auditor.excuse(format_args!("has stopped in group {group}: {cause}"));
+            service.auditor.report_failure(format_args!("has stopped in group {group}: {cause}"));
             service.replicas.lock().remove(&group);
         }
         if is_due {
             self.simulation.spawn(node, move |service, process| async move {
                 if let Err(error) = service.start(group) {
-                    service.auditor.excuse(format_args!("cannot start group {group}: {error}"));
+                    service.auditor.report_failure(format_args!("cannot start group {group}: {error}"));
                     process.exit(error);
                 }
             });
@@ -254,7 +262,7 @@ impl<E: Engine> Cluster<E> {
         None
     }
 
-    fn tell_changes(&self, group: GroupId, view: &View) {
+    fn log_changes(&self, group: GroupId, view: &View) {
         let before = self.views.get(&group);
         for (node, replica) in &view.replicas {
             let outline = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
@@ -286,7 +294,7 @@ impl<E: Engine> Cluster<E> {
                 self.simulation.log_event(Kind::Note, *node, text);
             }
             if resting.is_some() {
-                self.record.lock().count("rests");
+                self.state.lock().count("rests");
             }
         }
     }

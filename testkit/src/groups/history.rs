@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use consensus_api::{GroupId, NodeId};
 
-use super::law::Law;
+use super::property::Property;
 use crate::cluster::{KEYS, Ledger};
 use crate::linearizability::{self, Call};
 
-type Breaches = Vec<(Law, String)>;
+type Violations = Vec<(Property, String)>;
 
 /// The index of a command's entry, and the command's offset in that entry.
 pub(super) type Position = (u64, u32);
@@ -58,32 +58,33 @@ impl History {
         node: NodeId,
         command: u64,
         ledger: &Ledger,
-    ) -> Breaches {
+    ) -> Violations {
         if ledger.applied.len() == self.applied.len() + 1 {
             self.applied.push((command, ledger.digest));
         }
-        let mut breaches = self.check_state(node, ledger);
+        let mut violations = self.check_state(node, ledger);
         if group_of(command) != group {
-            breaches.push((
-                Law::Isolation,
+            violations.push((
+                Property::Isolation,
                 format!("node {node} applies a command of group {}", group_of(command)),
             ));
         }
         if ledger.doubled.contains(&command) {
-            breaches.push((Law::Agreement, format!("node {node} applies command {command} a second time")));
+            violations
+                .push((Property::Agreement, format!("node {node} applies command {command} a second time")));
         }
-        breaches
+        violations
     }
 
     /// Checks a replica's state after it has restored a snapshot.
-    pub(super) fn check_restore(&self, group: GroupId, node: NodeId, ledger: &Ledger) -> Breaches {
+    pub(super) fn check_restore(&self, group: GroupId, node: NodeId, ledger: &Ledger) -> Violations {
         let other = ledger.applied.keys().map(|command| group_of(*command)).find(|of| *of != group);
         let foreign =
-            other.map(|of| (Law::Isolation, format!("node {node} restores a snapshot of group {of}")));
+            other.map(|of| (Property::Isolation, format!("node {node} restores a snapshot of group {of}")));
         foreign.into_iter().chain(self.check_state(node, ledger)).collect()
     }
 
-    fn check_state(&self, node: NodeId, ledger: &Ledger) -> Breaches {
+    fn check_state(&self, node: NodeId, ledger: &Ledger) -> Violations {
         let count = ledger.applied.len();
         let first = count.checked_sub(1).map(|last| self.applied.get(last));
         match first {
@@ -93,14 +94,14 @@ impl History {
                 let what = format!(
                     "after {count} commands node {node} has another state: it ends with {own:?}, not {other:?}"
                 );
-                vec![(Law::Agreement, what)]
+                vec![(Property::Agreement, what)]
             }
             _ => Vec::new(),
         }
     }
 
     /// Checks the outcomes of all writes against a state that must contain all acknowledged writes.
-    pub(super) fn check_answers(&self, ledger: &Ledger) -> Breaches {
+    pub(super) fn check_answers(&self, ledger: &Ledger) -> Violations {
         let wrong = self.writes.iter().filter_map(|(command, (_, outcome))| {
             let found = ledger.applied.get(command);
             let is_right = match outcome {
@@ -108,13 +109,14 @@ impl History {
                 Outcome::Refused => found.is_none(),
                 Outcome::Applied { at, .. } => found == Some(at),
             };
-            (!is_right)
-                .then(|| (Law::Answers, format!("command {command} was {outcome:?}, and is at {found:?}")))
+            (!is_right).then(|| {
+                (Property::Answers, format!("command {command} was {outcome:?}, and is at {found:?}"))
+            })
         });
         wrong.collect()
     }
 
-    pub(super) fn check_linearizability(&self) -> Breaches {
+    pub(super) fn check_linearizability(&self) -> Violations {
         let mut calls = self.reads.clone();
         for (command, (invoked, outcome)) in &self.writes {
             let answered = match outcome {
@@ -125,6 +127,6 @@ impl History {
             calls.entry(command % KEYS).or_default().push(Call::write(*invoked, answered, *command));
         }
         let wrong = calls.iter().filter_map(|(key, calls)| Some((key, linearizability::check(calls).err()?)));
-        wrong.map(|(key, why)| (Law::Linearizability, format!("at key {key}, {why}"))).collect()
+        wrong.map(|(key, why)| (Property::Linearizability, format!("at key {key}, {why}"))).collect()
     }
 }

@@ -4,9 +4,9 @@ use std::io::Read;
 
 use consensus_api::{ApplyContext, Failure, GroupId, NodeId, StateMachine};
 
-use super::audit::Accounts;
-use super::law::Law;
-use super::record::Record;
+use super::audit::LogModels;
+use super::property::Property;
+use super::state::ClusterState;
 use crate::cluster::Ledger;
 use crate::shared::Shared;
 
@@ -14,8 +14,8 @@ pub(super) struct Machine {
     pub(super) group: GroupId,
     pub(super) node: NodeId,
     pub(super) ledger: Ledger,
-    pub(super) record: Shared<Record>,
-    pub(super) accounts: Shared<Accounts>,
+    pub(super) state: Shared<ClusterState>,
+    pub(super) models: Shared<LogModels>,
 }
 
 impl StateMachine for Machine {
@@ -26,27 +26,27 @@ impl StateMachine for Machine {
     fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Response {
         let (group, node, number) = (self.group, self.node, command.0);
         let response = self.ledger.apply(at, command);
-        let is_durable = self.accounts.lock().holds(group, at.index);
-        let mut record = self.record.lock();
-        record.group(group).applied.insert(node, self.ledger.applied.len());
-        let breaches = record.group(group).history.check_apply(group, node, number, &self.ledger);
+        let is_durable = self.models.lock().holds(group, at.index);
+        let mut state = self.state.lock();
+        state.group(group).applied.insert(node, self.ledger.applied.len());
+        let violations = state.group(group).history.check_apply(group, node, number, &self.ledger);
         let early =
-            || (Law::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));
-        record.violate_all(group, breaches.into_iter().chain((!is_durable).then(early)));
+            || (Property::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));
+        state.violate_all(group, violations.into_iter().chain((!is_durable).then(early)));
         response
     }
 
     fn snapshot(&self) -> Self::Snapshot {
-        self.record.lock().count("snapshots taken");
+        self.state.lock().count("snapshots taken");
         self.ledger.snapshot()
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         self.ledger.restore(from)?;
-        let mut record = self.record.lock();
-        record.count("snapshots restored");
-        let breaches = record.group(self.group).history.check_restore(self.group, self.node, &self.ledger);
-        record.violate_all(self.group, breaches);
+        let mut state = self.state.lock();
+        state.count("snapshots restored");
+        let violations = state.group(self.group).history.check_restore(self.group, self.node, &self.ledger);
+        state.violate_all(self.group, violations);
         Ok(())
     }
 

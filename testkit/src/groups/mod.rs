@@ -5,28 +5,32 @@
 //! Both check every [`Property`] continuously. [`shrink`] simplifies a failing plan, and [`run_recorded`] records a run for the HTML viewer.
 
 mod audit;
-mod calm;
 mod clients;
 mod cluster;
 mod coverage;
 mod history;
-mod law;
 mod leadership;
 mod machine;
+mod nemesis;
 mod operator;
 mod plan;
-mod record;
+mod property;
+mod recovery;
 mod replacement;
 mod service;
 mod shrink;
-mod storm;
+mod state;
 mod view;
 
 pub use cluster::Cluster;
 pub use coverage::absent;
-pub use law::Law;
+pub use nemesis::{Failed, Report, run, run_recorded};
 pub use plan::{GroupFault, Plan};
+pub use property::Property;
 pub use service::Service;
 pub use shrink::{Shrunk, shrink};
-pub use storm::{Failed, Report, run, run_recorded};
 pub use view::ReplicaView;
+
+// Released name.
+#[doc(hidden)]
+pub use self::Property as Law;

@@ -13,10 +13,10 @@ use crate::hosts::{Health, Task};
 
 impl<E: Engine> Cluster<E> {
     /// Bootstraps a group. Its members start their replicas at the checkers' next poll.
-    pub fn found(&mut self, group: impl Into<GroupId>, members: Vec<NodeId>) {
+    pub fn bootstrap(&mut self, group: impl Into<GroupId>, members: Vec<NodeId>) {
         let group = group.into();
-        self.simulation.tell(format_args!("group {group} is founded by {members:?}"));
-        self.record.lock().found(group, members);
+        self.simulation.log(format_args!("group {group} is bootstrapped by {members:?}"));
+        self.state.lock().bootstrap(group, members);
     }
 
     /// Stops a replica: shuts it down if `shuts_down`, or else drops its handle. The replica restarts after `duration`, or in the recovery phase.
@@ -40,32 +40,34 @@ impl<E: Engine> Cluster<E> {
     pub fn hold(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
         let (node, group, until) =
             (node.into(), group.into(), self.simulation.now().saturating_add(duration));
-        self.simulation.tell(format_args!("group {group}: node {node} is to stay away for {duration:?}"));
-        if let Some(place) = self.record.lock().place(group, node) {
-            place.held_until = until;
+        self.simulation.log(format_args!("group {group}: node {node} is held down for {duration:?}"));
+        if let Some(placement) = self.state.lock().placement(group, node) {
+            placement.held_until = until;
         }
-        self.disturb(group);
+        self.reset_timers(group);
     }
 
     /// Stalls the log of one replica: it reports no write as durable for `duration`.
     pub fn stall(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
         let (node, group, until) = (node.into(), group.into(), self.simulation.now() + duration);
-        self.simulation.tell(format_args!("group {group}: the log of node {node} stalls for {duration:?}"));
-        if let Some(place) = self.record.lock().place(group, node) {
-            place.stalled_until = until;
+        self.simulation.log(format_args!("group {group}: the log of node {node} stalls for {duration:?}"));
+        if let Some(placement) = self.state.lock().placement(group, node) {
+            placement.stalled_until = until;
         }
     }
 
     /// Kills a process and restarts it, with support for host heartbeats and quiescence if `quiesces`.
-    pub fn restart_as(&mut self, node: impl Into<NodeId>, rests: bool) {
+    pub fn restart_as(&mut self, node: impl Into<NodeId>, quiesces: bool) {
         let node = node.into();
-        self.simulation
-            .tell(format_args!("node {node} is to {} pulses", if rests { "know" } else { "know no" }));
-        let restless = &mut self.record.lock().restless;
-        if rests {
-            restless.remove(&node)
+        self.simulation.log(format_args!(
+            "node {node} restarts {} host heartbeats",
+            if quiesces { "with" } else { "without" }
+        ));
+        let without_heartbeats = &mut self.state.lock().without_heartbeats;
+        if quiesces {
+            without_heartbeats.remove(&node)
         } else {
-            restless.insert(node)
+            without_heartbeats.insert(node)
         };
         self.simulation.kill(node);
         self.simulation.start(node);
@@ -79,8 +81,8 @@ impl<E: Engine> Cluster<E> {
         to: Option<NodeId>,
     ) -> Task<Result<(), Error>> {
         let group = group.into();
-        self.simulation.tell(format_args!("group {group}: leadership is to go to {to:?}"));
-        self.disturb(group);
+        self.simulation.log(format_args!("group {group}: leadership is to go to {to:?}"));
+        self.reset_timers(group);
         self.simulation.spawn(node, move |service, _| async move {
             service.replica(group).ok_or_else(absent)?.transfer_leadership(to).await
         })
@@ -89,14 +91,14 @@ impl<E: Engine> Cluster<E> {
     /// Removes a replica's log without a membership change. The replica then restarts with an empty log.
     pub fn lose(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>) {
         let (node, group) = (node.into(), group.into());
-        let place = self.record.lock().group(group).places.remove(&node);
+        let placement = self.state.lock().group(group).placements.remove(&node);
         let removal =
             self.simulation.spawn(node, move |service, _| async move { service.remove(group).await });
-        self.record.lock().group(group).is_changing = true;
+        self.state.lock().group(group).is_changing = true;
         if self.wait(removal) != Some(Ok(())) {
             self.simulation.fail(format_args!("node {node} has not removed the log of group {group}"));
         }
-        self.record.lock().group(group).places.extend(place.map(|place| (node, place)));
+        self.state.lock().group(group).placements.extend(placement.map(|placement| (node, placement)));
     }
 
     /// Starts to replace a member: removes `old` with its log, and adds `new`, which may be the same host. Returns false if the group
@@ -122,61 +124,61 @@ impl<E: Engine> Cluster<E> {
             statuses.max_by_key(|status| status.commit).and_then(|status| status.membership.store(old));
         // The log of group 0 can be removed only together with its directory.
         let is_possible = E::CAPABILITIES.membership_change && group != GroupId::ZERO && members.len() >= 3;
-        let is_founded = self.record.lock().group(group).unfounded.is_empty();
+        let is_bootstrapped = self.state.lock().group(group).not_bootstrapped.is_empty();
         let is_due =
             members.contains(&old) && (old == new || !members.contains(&new)) && !self.is_replacing(group);
         // A lagging replica may still have the id of an earlier log of this host.
-        let is_current = |store: &_| !self.record.lock().former_stores.contains(store);
-        let Some(store) = store.filter(|store| is_possible && is_founded && is_due && is_current(store))
+        let is_current = |store: &_| !self.state.lock().former_stores.contains(store);
+        let Some(store) = store.filter(|store| is_possible && is_bootstrapped && is_due && is_current(store))
         else {
             return false;
         };
         let goal = Goal { group, old, store, new };
-        self.record.lock().former_stores.insert(store);
-        self.simulation.tell(format_args!("{goal:?} begins with {first:?}"));
+        self.state.lock().former_stores.insert(store);
+        self.simulation.log(format_args!("{goal:?} begins with {first:?}"));
         self.replacements.insert(group, Replacement::new(goal, first));
         true
     }
 
-    fn disturb(&mut self, group: GroupId) {
-        self.leaderships.entry(group).and_modify(super::leadership::Leadership::disturb);
+    fn reset_timers(&mut self, group: GroupId) {
+        self.leaderships.entry(group).and_modify(super::leadership::Leadership::reset_timers);
     }
 
     /// Injects one group fault on a random replica. Half of the faults hit the leader.
-    pub(super) fn inject(&mut self, fault: GroupFault, duration: Duration, chance: &mut Random) {
+    pub(super) fn inject(&mut self, fault: GroupFault, duration: Duration, rng: &mut Random) {
         let groups = self.groups();
-        let Some(&group) = chance.pick(&groups) else { return };
+        let Some(&group) = rng.pick(&groups) else { return };
         let members = self.members(group);
-        let Some(&member) = chance.pick(&members) else { return };
-        let node = self.leader(group).filter(|_| chance.one_in(2)).unwrap_or(member);
-        let is_awake = matches!(self.simulation.health(node), Health::Well | Health::Ailing);
+        let Some(&member) = rng.pick(&members) else { return };
+        let node = self.leader(group).filter(|_| rng.one_in(2)).unwrap_or(member);
+        let is_active = matches!(self.simulation.health(node), Health::Well | Health::Ailing);
         match fault {
-            GroupFault::Restart if is_awake => self.stop(node, group, duration, chance.one_in(2)),
+            GroupFault::Restart if is_active => self.stop(node, group, duration, rng.one_in(2)),
             GroupFault::Stall => self.stall(node, group, duration),
             GroupFault::LateStart => {
                 groups
                     .into_iter()
-                    .filter(|_| chance.one_in(2))
+                    .filter(|_| rng.one_in(2))
                     .for_each(|group| self.hold(node, group, duration));
                 self.simulation.kill(node);
                 self.simulation.start(node);
             }
-            GroupFault::Version => self.restart_as(node, !chance.one_in(3)),
+            GroupFault::Version => self.restart_as(node, !rng.one_in(3)),
             GroupFault::Replace | GroupFault::Lose => {
-                let other = NodeId(chance.between(1, self.plan.setup.nodes));
+                let other = NodeId(rng.between(1, self.plan.setup.nodes));
                 let new = if members.contains(&other) { node } else { other };
                 let first = if fault == GroupFault::Lose { Step::Lose } else { Step::Leave };
                 self.begin_replacement(group, node, new, first);
             }
             GroupFault::Found if groups.len() < self.plan.groups.len() + ADDED_GROUPS_MAX => {
                 let next = groups.last().map_or(1, |last| last.0 + 1);
-                self.found(next, draw_members(chance, self.plan.setup.nodes));
+                self.bootstrap(next, draw_members(rng, self.plan.setup.nodes));
             }
-            GroupFault::Transfer if is_awake => {
-                drop(self.transfer(node, group, chance.pick(&members).copied()));
+            GroupFault::Transfer if is_active => {
+                drop(self.transfer(node, group, rng.pick(&members).copied()));
             }
             GroupFault::Snapshot => {
-                self.record.lock().group(group).busy_at = self.simulation.now();
+                self.state.lock().group(group).busy_at = self.simulation.now();
                 self.simulation.spawn(node, move |service, _| async move {
                     service.replica(group).ok_or_else(absent)?.take_snapshot().await
                 });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus_api::{GroupId, NodeId};
 use node::{HostConfig, NodeConfig};
 
-use super::law::Law;
+use super::property::Property;
 use crate::Random;
 use crate::hosts::{Fault, Setup};
 
@@ -74,7 +74,7 @@ pub struct Plan {
     /// Interval at which the checkers poll all replicas.
     pub look_every: Duration,
     /// The only property to check. `None` checks all properties.
-    pub watched_by: Option<Law>,
+    pub watched_by: Option<Property>,
 }
 
 impl Plan {
@@ -99,54 +99,54 @@ impl Plan {
     ///
     /// Each plan enables only some kinds of faults, so that bugs that need fault-free periods can show.
     pub fn drawn(seed: u64) -> Self {
-        let chance = &mut Random::new(seed).stream("plan", 0);
-        let nodes = one_of(chance, [3, 3, 4, 5]);
+        let rng = &mut Random::new(seed).stream("plan", 0);
+        let nodes = one_of(rng, [3, 3, 4, 5]);
         let mut plan = Self::quiet(seed, nodes, 0);
-        let first = u32::from(!chance.one_in(3));
-        for group in first..first + draw_group_count(chance) {
-            plan.groups.insert(GroupId(group), draw_members(chance, nodes));
+        let first = u32::from(!rng.one_in(3));
+        for group in first..first + draw_group_count(rng) {
+            plan.groups.insert(GroupId(group), draw_members(rng, nodes));
         }
-        let odds = chance.between(2, 3);
-        plan.faults = Fault::ALL.into_iter().filter(|_| chance.one_in(odds)).collect();
-        plan.group_faults = GroupFault::ALL.into_iter().filter(|_| chance.one_in(odds)).collect();
+        let odds = rng.between(2, 3);
+        plan.faults = Fault::ALL.into_iter().filter(|_| rng.one_in(odds)).collect();
+        plan.group_faults = GroupFault::ALL.into_iter().filter(|_| rng.one_in(odds)).collect();
         if plan.group_faults.contains(&GroupFault::Version) {
-            plan.restless = (1..=nodes).map(NodeId).filter(|_| chance.one_in(2)).collect();
+            plan.restless = (1..=nodes).map(NodeId).filter(|_| rng.one_in(2)).collect();
         }
-        plan.gap = Duration::from_millis(one_of(chance, [200, 600, 2000]));
-        plan.setup.fault_duration_max = Duration::from_secs(one_of(chance, [2, 6, 15]));
-        plan.setup.drift_ppm_max = one_of(chance, [100, 20_000]);
-        let slowest = Duration::from_millis(one_of(chance, [2, 10, 30]));
+        plan.gap = Duration::from_millis(one_of(rng, [200, 600, 2000]));
+        plan.setup.fault_duration_max = Duration::from_secs(one_of(rng, [2, 6, 15]));
+        plan.setup.drift_ppm_max = one_of(rng, [100, 20_000]);
+        let slowest = Duration::from_millis(one_of(rng, [2, 10, 30]));
         plan.setup.disk_delay = Duration::from_micros(100)..=slowest;
         plan.config = NodeConfig::default()
-            .snapshot_every_entries(one_of(chance, [8, 40, 0]))
-            .keep_bytes(one_of(chance, [0, 2 << 10, 1 << 20]))
-            .cache_bytes_max(one_of(chance, [0, 4 << 10, 1 << 20]));
+            .snapshot_every_entries(one_of(rng, [8, 40, 0]))
+            .keep_bytes(one_of(rng, [0, 2 << 10, 1 << 20]))
+            .cache_bytes_max(one_of(rng, [0, 4 << 10, 1 << 20]));
         plan
     }
 }
 
 /// Draws 1 to 64 groups, 4 on average. A run costs about the same for each group, so only 1 plan in 12 has more than 5 groups.
-fn draw_group_count(chance: &mut Random) -> u32 {
-    let (low, high) = match chance.below(48) {
+fn draw_group_count(rng: &mut Random) -> u32 {
+    let (low, high) = match rng.below(48) {
         0 => (17, 64),
         1..=3 => (6, 16),
         4..=7 => (1, 1),
         8..=23 => (2, 3),
         _ => (2, 5),
     };
-    chance.between(low, high) as u32
+    rng.between(low, high) as u32
 }
 
-pub(super) fn one_of<T: Copy, const N: usize>(chance: &mut Random, values: [T; N]) -> T {
-    values[chance.below(N as u64) as usize]
+pub(super) fn one_of<T: Copy, const N: usize>(rng: &mut Random, values: [T; N]) -> T {
+    values[rng.below(N as u64) as usize]
 }
 
 /// Draws the members of a group, usually 3.
-pub(super) fn draw_members(chance: &mut Random, nodes: u64) -> Vec<NodeId> {
+pub(super) fn draw_members(rng: &mut Random, nodes: u64) -> Vec<NodeId> {
     let (mut members, size): (Vec<_>, _) =
-        ((1..=nodes).map(NodeId).collect(), one_of(chance, [1, 2, 3, 3, 3, 3, 3, 4, 5]));
+        ((1..=nodes).map(NodeId).collect(), one_of(rng, [1, 2, 3, 3, 3, 3, 3, 4, 5]));
     while members.len() > size {
-        members.remove(chance.below(members.len() as u64) as usize);
+        members.remove(rng.below(members.len() as u64) as usize);
     }
     members
 }

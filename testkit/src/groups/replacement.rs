@@ -6,8 +6,8 @@ use std::time::Duration;
 use consensus_api::{Engine, Error, GroupId, NodeId, StoreId};
 
 use super::clients::absent;
-use super::record::{Place, Record};
 use super::service::Service;
+use super::state::{ClusterState, Placement};
 use crate::hosts::{Simulation, Task};
 use crate::shared::Shared;
 
@@ -45,39 +45,39 @@ pub(super) struct Replacement {
     task: Option<Task<bool>>,
     attempts: usize,
     /// The old replica's settings from before its log was lost.
-    place: Option<Place>,
+    placement: Option<Placement>,
 }
 
 impl Replacement {
     pub(super) const fn new(goal: Goal, step: Step) -> Self {
-        Self { goal, step, task: None, attempts: 0, place: None }
+        Self { goal, step, task: None, attempts: 0, placement: None }
     }
 
     /// Starts the next attempt, unless an attempt is in progress.
     pub(super) fn proceed<E: Engine>(
         &mut self,
         simulation: &mut Simulation<Service<E>>,
-        record: &Shared<Record>,
+        state: &Shared<ClusterState>,
     ) {
         if self.step == Step::Done || self.task.as_ref().is_some_and(|task| !task.is_over()) {
             return;
         }
-        let (goal, mut record) = (self.goal, record.lock());
+        let (goal, mut state) = (self.goal, state.lock());
         if self.task.take().and_then(|task| task.take()) == Some(true) {
-            simulation.tell(format_args!("{goal:?}: {:?} is done", self.step));
-            self.complete_step(&mut record);
+            simulation.log(format_args!("{goal:?}: {:?} is done", self.step));
+            self.complete_step(&mut state);
         }
-        let (group, step) = (record.group(goal.group), self.step);
+        let (group, step) = (state.group(goal.group), self.step);
         group.is_changing = step != Step::Done;
         self.attempts += 1;
         let node = match step {
             Step::Done => return,
             Step::Lose | Step::Wipe => {
-                self.place = group.places.remove(&goal.old).or(self.place);
+                self.placement = group.placements.remove(&goal.old).or(self.placement);
                 goal.old
             }
             Step::Leave | Step::Join => {
-                let others = group.places.keys().filter(|node| ![goal.old, goal.new].contains(node));
+                let others = group.placements.keys().filter(|node| ![goal.old, goal.new].contains(node));
                 let others: Vec<NodeId> = others.copied().collect();
                 others[self.attempts % others.len()]
             }
@@ -85,28 +85,28 @@ impl Replacement {
         self.task = Some(simulation.spawn(node, move |service, process| async move {
             let done = process.timeout(STEP_TIME_MAX, service.attempt(goal, step)).await;
             if let Some(Err(error)) = &done {
-                process.tell(format_args!("{goal:?}: {step:?} fails: {error}"));
+                process.log(format_args!("{goal:?}: {step:?} fails: {error}"));
                 process.sleep(RETRY).await;
             }
             done == Some(Ok(true))
         }));
     }
 
-    fn complete_step(&mut self, record: &mut Record) {
+    fn complete_step(&mut self, state: &mut ClusterState) {
         let Goal { group, old, new, .. } = self.goal;
         self.step = match self.step {
             Step::Lose => {
-                record.count("logs lost");
-                record.group(group).places.extend(self.place.map(|place| (old, place)));
+                state.count("logs lost");
+                state.group(group).placements.extend(self.placement.map(|placement| (old, placement)));
                 Step::Leave
             }
             Step::Leave => Step::Wipe,
             Step::Wipe => {
-                record.group(group).places.insert(new, Place { joins: true, ..Place::default() });
+                state.group(group).placements.insert(new, Placement { joins: true, ..Placement::default() });
                 Step::Join
             }
             Step::Join | Step::Done => {
-                record.count("replicas replaced");
+                state.count("replicas replaced");
                 Step::Done
             }
         };

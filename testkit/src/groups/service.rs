@@ -19,7 +19,7 @@ pub(super) type Replica = Node<Machine, ()>;
 /// The program that a process of a [`Cluster`](super::Cluster) runs: a host and its replicas.
 pub struct Service<E: Engine> {
     host: Host<(), E>,
-    pub(super) rests: bool,
+    pub(super) quiesces: bool,
     pub(super) request_deadline: Duration,
     pub(super) auditor: Auditor,
     pub(super) replicas: Shared<BTreeMap<GroupId, Replica>>,
@@ -41,20 +41,20 @@ impl<E: Engine> Service<E> {
         config: NodeConfig,
         options: E::Options,
     ) -> Result<Self, StartError> {
-        let rests = !auditor.record.lock().restless.contains(&process.id());
+        let quiesces = !auditor.state.lock().without_heartbeats.contains(&process.id());
         let request_deadline = config.request_deadline;
         let host = Host::<()>::builder("groups", process.id())
             .storage(Audited { storage, auditor: auditor.clone() })
             .transport(transport)
             .engine::<E>()
             .clock(process.clock())
-            .config(host_config.rests(rests))
+            .config(host_config.rests(quiesces))
             .group_config(config)
             .simulated(process.seed())
             .start()?;
         let (replicas, stopping, options) = (Shared::default(), Shared::default(), Shared::new(options));
-        let service = Self { host, rests, request_deadline, auditor, replicas, stopping, options };
-        let groups: Vec<GroupId> = service.auditor.record.lock().groups.keys().copied().collect();
+        let service = Self { host, quiesces, request_deadline, auditor, replicas, stopping, options };
+        let groups: Vec<GroupId> = service.auditor.state.lock().groups.keys().copied().collect();
         groups.into_iter().try_for_each(|group| service.start(group))?;
         Ok(service)
     }
@@ -81,17 +81,19 @@ impl<E: Engine> Service<E> {
 
     /// Starts the replica of a group, if it should run on this host now and is not running.
     pub(super) fn start(&self, group: GroupId) -> Result<(), StartError> {
-        let Auditor { process, record, accounts } = self.auditor.clone();
-        let (node, founders) = (process.id(), record.lock().group(group).founders.clone());
-        let place = record.lock().place(group, node).copied();
-        let Some(place) = place.filter(|place| place.held_until <= process.now()) else { return Ok(()) };
+        let Auditor { process, state, models } = self.auditor.clone();
+        let (node, initial_members) = (process.id(), state.lock().group(group).initial_members.clone());
+        let placement = state.lock().placement(group, node).copied();
+        let Some(placement) = placement.filter(|placement| placement.held_until <= process.now()) else {
+            return Ok(());
+        };
         if self.replica(group).is_some() {
             return Ok(());
         }
-        let machine = Machine { group, node, ledger: Ledger::default(), record, accounts };
-        let members = if place.joins { vec![node] } else { founders };
+        let machine = Machine { group, node, ledger: Ledger::default(), state, models };
+        let members = if placement.joins { vec![node] } else { initial_members };
         let builder = self.host.group(group, members, machine).engine_options(self.options.lock().clone());
-        match if place.joins { builder.join() } else { builder }.start() {
+        match if placement.joins { builder.join() } else { builder }.start() {
             Ok(replica) => drop(self.replicas.lock().insert(group, replica)),
             // The previous replica has not stopped yet. The cluster retries at its next poll.
             Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use consensus_api::GroupId;
 
+use super::nemesis::Failed;
 use super::plan::Plan;
-use super::storm::Failed;
 use crate::kernel::shrink::Shrinker;
 
 /// The result of [`shrink`].
@@ -30,9 +30,10 @@ pub fn shrink(
     runs_max: u64,
     mut fails: impl FnMut(&Plan) -> Option<Failed>,
 ) -> Shrunk {
-    let law = failed.law;
-    let mut shrinker =
-        Shrinker::new(plan, failed, runs_max, |plan: &Plan| fails(plan).filter(|failed| failed.law == law));
+    let property = failed.law;
+    let mut shrinker = Shrinker::new(plan, failed, runs_max, |plan: &Plan| {
+        fails(plan).filter(|failed| failed.law == property)
+    });
     let millis = |plan: &Plan| plan.duration.as_millis() as u64;
     let with_millis = |plan: &Plan, millis| Plan { duration: Duration::from_millis(millis), ..plan.clone() };
     shrinker.minimize(millis, with_millis);

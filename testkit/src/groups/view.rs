@@ -32,42 +32,38 @@ impl ReplicaView {
 
 /// The behaviour that the checkers may expect of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fitness {
+pub(super) enum MemberHealth {
     /// The member is healthy. `quiesces` says whether its host supports host heartbeats.
-    Fit { life: u64, rests: bool },
+    Healthy { incarnation: u64, quiesces: bool },
     /// The member sends nothing: its machine is down or paused, or its replica is not running.
-    Silent,
+    Down,
     /// The member sends messages, but may be unable to make progress.
-    Unsure,
+    Degraded,
 }
 
 /// The active faults that affect a group.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct Situation {
-    pub(super) members: BTreeMap<NodeId, Fitness>,
+pub(super) struct ActiveFaults {
+    pub(super) members: BTreeMap<NodeId, MemberHealth>,
     /// The cut links, as sender and receiver.
     pub(super) cuts: BTreeSet<(NodeId, NodeId)>,
     /// Whether frames are being lost or delayed, the membership is changing, or the bootstrap may be incomplete.
     pub(super) is_unsettled: bool,
 }
 
-impl Situation {
-    pub(super) fn is_fit(&self, node: NodeId) -> bool {
-        matches!(self.members.get(&node), Some(Fitness::Fit { .. }))
+impl ActiveFaults {
+    pub(super) fn is_healthy(&self, node: NodeId) -> bool {
+        matches!(self.members.get(&node), Some(MemberHealth::Healthy { .. }))
     }
 
     /// Returns whether both members are healthy, and frames from `from` reach `to`.
-    pub(super) fn is_heard(&self, from: NodeId, to: NodeId) -> bool {
-        self.is_fit(from) && self.is_fit(to) && !self.cuts.contains(&(from, to))
+    pub(super) fn reaches(&self, from: NodeId, to: NodeId) -> bool {
+        self.is_healthy(from) && self.is_healthy(to) && !self.cuts.contains(&(from, to))
     }
 
     /// Returns the members that are connected to `node` in both directions, including `node`.
-    pub(super) fn partners(&self, node: NodeId) -> Vec<NodeId> {
-        self.members
-            .keys()
-            .copied()
-            .filter(|it| self.is_heard(node, *it) && self.is_heard(*it, node))
-            .collect()
+    pub(super) fn connected(&self, node: NodeId) -> Vec<NodeId> {
+        self.members.keys().copied().filter(|it| self.reaches(node, *it) && self.reaches(*it, node)).collect()
     }
 
     pub(super) fn is_quorum(&self, nodes: &[NodeId]) -> bool {
@@ -80,15 +76,15 @@ impl Situation {
             let chosen = self.members.keys().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
             chosen.map(|(_, node)| *node).collect::<Vec<_>>()
         });
-        let is_clique = |nodes: &[NodeId]| nodes.iter().all(|a| nodes.iter().all(|b| self.is_heard(*a, *b)));
+        let is_clique = |nodes: &[NodeId]| nodes.iter().all(|a| nodes.iter().all(|b| self.reaches(*a, *b)));
         subsets.filter(|nodes| self.is_quorum(nodes) && is_clique(nodes)).max_by_key(Vec::len)
     }
 
     /// Returns whether no frame passes between `nodes` and the other members.
-    pub(super) fn is_alone(&self, nodes: &[NodeId]) -> bool {
+    pub(super) fn is_isolated(&self, nodes: &[NodeId]) -> bool {
         let mut others = self.members.keys().filter(|other| !nodes.contains(other));
         others.all(|other| {
-            nodes.iter().all(|node| !self.is_heard(*other, *node) && !self.is_heard(*node, *other))
+            nodes.iter().all(|node| !self.reaches(*other, *node) && !self.reaches(*node, *other))
         })
     }
 }
@@ -96,7 +92,7 @@ impl Situation {
 #[derive(Default)]
 pub(super) struct View {
     pub(super) now: Duration,
-    pub(super) situation: Situation,
+    pub(super) faults: ActiveFaults,
     pub(super) replicas: BTreeMap<NodeId, ReplicaView>,
     /// Time of the last request or response.
     pub(super) busy_at: Duration,
@@ -105,6 +101,6 @@ pub(super) struct View {
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.replicas.iter().try_for_each(|(node, replica)| write!(f, "\n  node {node}: {replica:?}"))?;
-        write!(f, "\n  {:?}", self.situation)
+        write!(f, "\n  {:?}", self.faults)
     }
 }

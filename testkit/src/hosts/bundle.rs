@@ -8,7 +8,7 @@ use consensus_api::{Frame, Generation, GroupId, Index, Message};
 
 const BUNDLE: u8 = 19;
 /// A group number that no host runs.
-const NOBODY: GroupId = GroupId(u32::MAX);
+const UNUSED_GROUP: GroupId = GroupId(u32::MAX);
 
 /// Returns the groups that `frame` contains a message for.
 pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
@@ -27,7 +27,7 @@ pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
     let Some(addresses) = addresses(&frame) else { return (group != GroupId::ZERO).then_some(frame) };
     let mut head = frame.head.to_vec();
     for (_, offset) in addresses.into_iter().filter(|(addressee, _)| *addressee == group) {
-        head[offset..offset + 4].copy_from_slice(&NOBODY.0.to_le_bytes());
+        head[offset..offset + 4].copy_from_slice(&UNUSED_GROUP.0.to_le_bytes());
     }
     Some(Frame { head: head.into(), body: frame.body })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
-use super::executor::Turn;
+use super::executor::PollState;
 use super::scheduler::{Event, Scheduler};
 use crate::Random;
 use crate::kernel::queue::EventKey;
@@ -18,7 +18,7 @@ const MILLION: u128 = 1_000_000;
 
 /// The skew of a machine's wall clock, and the error bound that the clock reports.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Wall {
+pub(super) struct WallClock {
     pub(super) skew_millis: i64,
     pub(super) bound: Option<Duration>,
 }
@@ -27,37 +27,37 @@ pub(super) struct Wall {
 #[derive(Clone)]
 pub struct SimulatedClock {
     scheduler: Shared<Scheduler>,
-    wall: Shared<Wall>,
-    turn: Shared<Turn>,
+    wall: Shared<WallClock>,
+    poll_state: Shared<PollState>,
     start: Time,
     /// The clock's rate relative to true time, in millionths.
-    pace: u128,
+    rate: u128,
 }
 
 impl SimulatedClock {
     pub(super) fn new(
         scheduler: Shared<Scheduler>,
-        wall: Shared<Wall>,
-        turn: Shared<Turn>,
+        wall: Shared<WallClock>,
+        poll_state: Shared<PollState>,
         drift_ppm_max: u64,
-        chance: &mut Random,
+        rng: &mut Random,
     ) -> Self {
         let drift_max = drift_ppm_max.min(MILLION as u64 / 2);
-        let pace = MILLION - u128::from(drift_max) + u128::from(chance.between(0, 2 * drift_max));
-        Self { scheduler, wall, turn, start: Time(chance.below(1 << 50)), pace }
+        let rate = MILLION - u128::from(drift_max) + u128::from(rng.between(0, 2 * drift_max));
+        Self { scheduler, wall, poll_state, start: Time(rng.below(1 << 50)), rate }
     }
 
     /// Returns the earliest true time at which this clock reads `deadline`.
     fn true_time(&self, deadline: Time) -> Duration {
-        let nanos = (deadline.since(self.start).as_nanos() * MILLION).div_ceil(self.pace);
+        let nanos = (deadline.since(self.start).as_nanos() * MILLION).div_ceil(self.rate);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
 
 impl Clock for SimulatedClock {
     fn now(&self) -> Time {
-        self.turn.lock().count_clock_read();
-        let nanos = self.scheduler.lock().queue.elapsed().as_nanos() * self.pace / MILLION;
+        self.poll_state.lock().count_clock_read();
+        let nanos = self.scheduler.lock().queue.elapsed().as_nanos() * self.rate / MILLION;
         self.start + Duration::from_nanos(nanos as u64)
     }
 
@@ -82,7 +82,7 @@ impl Clock for SimulatedClock {
 
 impl fmt::Debug for SimulatedClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimulatedClock").field("pace", &self.pace).finish_non_exhaustive()
+        f.debug_struct("SimulatedClock").field("pace", &self.rate).finish_non_exhaustive()
     }
 }
 
@@ -105,8 +105,8 @@ impl Timer for SimulatedTimer {
             return Poll::Ready(());
         }
         if deadline != Time::MAX {
-            let (at, ring) = (self.clock.true_time(deadline), Event::Wake(cx.waker().clone()));
-            self.slot = Some(self.clock.scheduler.lock().queue.schedule_at(at, ring));
+            let (at, wake) = (self.clock.true_time(deadline), Event::Wake(cx.waker().clone()));
+            self.slot = Some(self.clock.scheduler.lock().queue.schedule_at(at, wake));
         }
         Poll::Pending
     }

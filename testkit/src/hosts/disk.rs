@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError};
 
-use super::process::{Condition, Process};
+use super::process::{DiskState, Process};
 use super::scheduler::Event;
 use crate::Random;
 use crate::kernel::disk::{DiskFault, DiskLatency};
@@ -41,7 +41,7 @@ pub trait Disk: 'static {
     fn kill(&mut self);
 
     /// Injects a fault. Returns false if this disk does not support the fault.
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
 
     /// Cancels all pending faults.
     fn calm(&mut self);
@@ -53,8 +53,8 @@ pub struct SlowStorage<S> {
     storage: S,
     process: Process,
     latency: DiskLatency,
-    chance: Random,
-    bell: Arc<Bell>,
+    rng: Random,
+    waker: Arc<StorageWaker>,
     /// Completion time of the write in flight.
     due: Option<Duration>,
     /// Time of the next retry on a faulty disk.
@@ -62,14 +62,14 @@ pub struct SlowStorage<S> {
 }
 
 /// The waker that the inner storage gets. It distinguishes the storage's wake-ups from other wake-ups of the same task.
-struct Bell {
-    has_rung: AtomicBool,
+struct StorageWaker {
+    is_woken: AtomicBool,
     task: Shared<Option<Waker>>,
 }
 
-impl Wake for Bell {
+impl Wake for StorageWaker {
     fn wake(self: Arc<Self>) {
-        self.has_rung.store(true, Ordering::Relaxed);
+        self.is_woken.store(true, Ordering::Relaxed);
         let task = self.task.lock().take();
         task.into_iter().for_each(Waker::wake);
     }
@@ -77,13 +77,13 @@ impl Wake for Bell {
 
 impl<S> SlowStorage<S> {
     pub(super) fn new(storage: S, process: Process, latency: DiskLatency) -> Self {
-        let bell = Arc::new(Bell { has_rung: AtomicBool::new(true), task: Shared::default() });
-        let chance = process.random("disk");
-        Self { storage, process, latency, chance, bell, due: None, retry: Duration::ZERO }
+        let waker = Arc::new(StorageWaker { is_woken: AtomicBool::new(true), task: Shared::default() });
+        let rng = process.random("disk");
+        Self { storage, process, latency, rng, waker, due: None, retry: Duration::ZERO }
     }
 
-    fn ring_at(&self, at: Duration) {
-        self.process.scheduler.lock().queue.schedule_at(at, Event::Wake(self.bell.clone().into()));
+    fn wake_at(&self, at: Duration) {
+        self.process.scheduler.lock().queue.schedule_at(at, Event::Wake(self.waker.clone().into()));
     }
 }
 
@@ -111,28 +111,28 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
-        *self.bell.task.lock() = Some(cx.waker().clone());
-        if !self.bell.has_rung.swap(false, Ordering::Relaxed) {
+        *self.waker.task.lock() = Some(cx.waker().clone());
+        if !self.waker.is_woken.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
-        let (now, Condition { stalled_until, is_struck, .. }) =
-            (self.process.now(), *self.process.condition.lock());
-        let due = self.due.unwrap_or_else(|| now + self.latency.draw(&mut self.chance));
+        let (now, DiskState { stalled_until, had_fault, .. }) =
+            (self.process.now(), *self.process.disk_state.lock());
+        let due = self.due.unwrap_or_else(|| now + self.latency.draw(&mut self.rng));
         // A stall is rechecked at intervals, because the recovery phase may end it early.
         let due = if due <= now { due.max(stalled_until.min(now + RETRY)) } else { due };
         if now < due {
             if self.due.replace(due) != Some(due) {
-                self.ring_at(due);
+                self.wake_at(due);
             }
             return Ok(());
         }
         self.due = None;
-        if is_struck && self.retry <= now {
+        if had_fault && self.retry <= now {
             self.retry = now + RETRY;
-            self.ring_at(self.retry);
+            self.wake_at(self.retry);
         }
-        let bell = Waker::from(self.bell.clone());
-        let worked = self.storage.poll_work(&mut Context::from_waker(&bell), overdue);
+        let waker = Waker::from(self.waker.clone());
+        let worked = self.storage.poll_work(&mut Context::from_waker(&waker), overdue);
         worked.inspect_err(|error| self.process.exit(error))
     }
 }

@@ -19,13 +19,13 @@ thread_local! {
 
 /// The state of the current poll of a process.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct PollState {
     is_over: bool,
     clock_reads: u64,
     simulator: Option<Waker>,
 }
 
-impl Turn {
+impl PollState {
     fn end(&mut self) {
         self.is_over = true;
         if let Some(simulator) = self.simulator.take() {
@@ -43,15 +43,15 @@ impl Turn {
 
 pub(super) struct Executor {
     runtime: Runtime,
-    turn: Shared<Turn>,
+    poll_state: Shared<PollState>,
 }
 
 impl Executor {
-    pub(super) fn new(turn: Shared<Turn>) -> Self {
-        listen_for_panics();
-        let parks = turn.clone();
+    pub(super) fn new(poll_state: Shared<PollState>) -> Self {
+        install_panic_hook();
+        let parks = poll_state.clone();
         let runtime = Builder::new_current_thread().on_thread_park(move || parks.lock().end()).build();
-        Self { runtime: runtime.expect("a runtime without drivers asks nothing of the system"), turn }
+        Self { runtime: runtime.expect("a runtime without drivers asks nothing of the system"), poll_state }
     }
 
     pub(super) fn handle(&self) -> &Handle {
@@ -65,17 +65,17 @@ impl Executor {
 
     /// Runs the tasks until all are pending. Returns an error if a task panicked or busy-waits.
     pub(super) fn run(&self) -> Result<(), String> {
-        *self.turn.lock() = Turn::default();
+        *self.poll_state.lock() = PollState::default();
         PANIC.set(None);
         self.runtime.block_on(poll_fn(|cx| {
-            let mut turn = self.turn.lock();
-            turn.simulator = Some(cx.waker().clone());
-            if turn.is_over { Poll::Ready(()) } else { Poll::Pending }
+            let mut poll_state = self.poll_state.lock();
+            poll_state.simulator = Some(cx.waker().clone());
+            if poll_state.is_over { Poll::Ready(()) } else { Poll::Pending }
         }));
-        if let Some(words) = PANIC.take() {
-            return Err(words);
+        if let Some(message) = PANIC.take() {
+            return Err(message);
         }
-        if self.turn.lock().clock_reads >= CLOCK_READS_MAX {
+        if self.poll_state.lock().clock_reads >= CLOCK_READS_MAX {
             return Err("is busy without end, while no time passes".to_owned());
         }
         Ok(())
@@ -83,7 +83,7 @@ impl Executor {
 }
 
 /// Installs a panic hook. The runtime and the node both catch the panics of their tasks, so only a hook sees all panics.
-fn listen_for_panics() {
+fn install_panic_hook() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
         let earlier = panic::take_hook();

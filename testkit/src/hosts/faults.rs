@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use consensus_api::NodeId;
 
-use super::clock::Wall;
-use super::machine::{Doom, End};
-use super::process::Condition;
+use super::clock::WallClock;
+use super::machine::{End, PendingCrash};
+use super::process::DiskState;
 use super::scheduler::Event;
-use super::setup::Weather;
+use super::setup::NetworkFaults;
 use super::simulation::Simulation;
 use crate::Random;
 use crate::kernel::delay::{Resolution, skewed};
@@ -18,9 +18,9 @@ use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
 /// Maximum time that a pending crash waits for a write to interrupt.
-const DOOM_WAIT_MAX: Duration = Duration::from_millis(500);
+const CRASH_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Approximate number of disk operations in a segment rotation plus a snapshot.
-const DOOM_OPERATIONS_MAX: u64 = 24;
+const CRASH_OPERATIONS_MAX: u64 = 24;
 const WALL_JUMP_MILLIS_MAX: [u64; 3] = [2_000, 60_000, 400 * 86_400_000];
 const DISK_ERRORS: [DiskFault; 4] =
     [DiskFault::Error, DiskFault::Full, DiskFault::FailedRead, DiskFault::ShortWrite];
@@ -84,12 +84,16 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Cuts the power of a machine during the disk operation that follows the next `operations` operations, or after 500 ms at the latest.
     pub fn crash_amid_writes(&mut self, node: impl Into<NodeId>, operations: u64) {
-        self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: None });
+        self.schedule_crash(node.into(), operations, PendingCrash { end: End::PowerLoss, down_for: None });
     }
 
     /// Works like [`crash_amid_writes`](Self::crash_amid_writes), and restarts the process after `down_for`.
     pub fn crash_amid_writes_for(&mut self, node: impl Into<NodeId>, operations: u64, down_for: Duration) {
-        self.doom(node.into(), operations, Doom { end: End::PowerLoss, down_for: Some(down_for) });
+        self.schedule_crash(
+            node.into(),
+            operations,
+            PendingCrash { end: End::PowerLoss, down_for: Some(down_for) },
+        );
     }
 
     /// Pauses a process. Its clocks keep running, and frames queue up for it.
@@ -127,21 +131,21 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     }
 
     /// Sets the delay and the fault rates for the frames that are sent from now on.
-    pub fn set_weather(&mut self, weather: Weather) {
-        self.tell(format_args!("{weather:?}"));
-        self.sockets.lock().network.set_model(weather.link_model());
+    pub fn set_network_faults(&mut self, faults: NetworkFaults) {
+        self.log(format_args!("{faults:?}"));
+        self.sockets.lock().network.set_model(faults.link_model());
     }
 
     /// Injects a disk fault. Returns false if the disk does not support the fault.
-    pub fn strike_disk(&mut self, node: impl Into<NodeId>, fault: DiskFault) -> bool {
-        self.strike_until(node.into(), fault, Duration::MAX)
+    pub fn inject_disk_fault(&mut self, node: impl Into<NodeId>, fault: DiskFault) -> bool {
+        self.inject_disk_fault_until(node.into(), fault, Duration::MAX)
     }
 
     /// Stalls a disk: it completes no write for `duration`.
     pub fn stall_disk(&mut self, node: impl Into<NodeId>, duration: Duration) {
         let (node, until) = (node.into(), self.now().saturating_add(duration));
         self.log_event(Kind::Fault, node, format_args!("the disk of node {node} stalls for {duration:?}"));
-        self.machine(node).condition.lock().stalled_until = until;
+        self.machine(node).disk_state.lock().stalled_until = until;
     }
 
     /// Sets a wall clock's offset from true time, and the error bound that it reports. A bound below the skew simulates a faulty time service.
@@ -152,23 +156,23 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             node,
             format_args!("the wall clock of node {node} is {skew_millis} ms ahead, and states {bound:?}"),
         );
-        *self.machine(node).wall.lock() = Wall { skew_millis, bound };
+        *self.machine(node).wall.lock() = WallClock { skew_millis, bound };
     }
 
     /// Starts the recovery phase: runs every process, heals every link, and resets the network faults and the wall clocks to the setup.
     /// A process whose disk had a fault is restarted, because one of its groups may have stopped.
-    pub fn calm(&mut self) {
-        self.tell("the calm begins");
+    pub fn stop_faults(&mut self) {
+        self.log("faults stop");
         self.heal();
-        self.set_weather(self.setup.weather.clone());
+        self.set_network_faults(self.setup.weather.clone());
         for node in self.nodes() {
-            self.meet_doom(node);
+            self.crash_if_pending(node);
             let machine = self.machine(node);
-            *machine.wall.lock() = machine.usual_wall;
+            *machine.wall.lock() = machine.normal_wall;
             machine.installation.calm();
-            let Condition { is_struck, .. } = std::mem::take(&mut *machine.condition.lock());
+            let DiskState { had_fault, .. } = std::mem::take(&mut *machine.disk_state.lock());
             match &mut machine.running {
-                Some(_) if is_struck => self.kill(node),
+                Some(_) if had_fault => self.kill(node),
                 Some(running) => running.paused_until = Duration::ZERO,
                 None => {}
             }
@@ -178,31 +182,28 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.scheduler.lock().faults.stop(now);
     }
 
-    fn doom(&mut self, node: NodeId, operations: u64, doom: Doom) {
+    fn schedule_crash(&mut self, node: NodeId, operations: u64, pending_crash: PendingCrash) {
         let machine = self.machine(node);
         let Some(running) = &mut machine.running else { return };
-        running.doom = Some(doom);
-        machine.condition.lock().is_doomed = true;
+        running.pending_crash = Some(pending_crash);
+        machine.disk_state.lock().has_pending_crash = true;
         machine.installation.let_power_fail_after(operations);
-        let life = machine.lives;
-        self.scheduler
-            .lock()
-            .queue
-            .schedule_in(DOOM_WAIT_MAX, Event::CrashTimeout { node, incarnation: life });
+        let incarnation = machine.starts;
+        self.scheduler.lock().queue.schedule_in(CRASH_WAIT_MAX, Event::CrashTimeout { node, incarnation });
     }
 
-    fn strike_until(&mut self, node: NodeId, fault: DiskFault, until: Duration) -> bool {
+    fn inject_disk_fault_until(&mut self, node: NodeId, fault: DiskFault, until: Duration) -> bool {
         self.log_event(
             Kind::Fault,
             node,
-            format_args!("the disk of node {node} is struck: {fault:?}{}", until_when(until)),
+            format_args!("the disk of node {node} has a fault: {fault:?}{}", until_when(until)),
         );
         self.scheduler.lock().queue.schedule_at(until, Event::DiskFaultEnd(node));
-        let mut chance = Random::new(self.chance.next());
+        let mut rng = Random::new(self.rng.next());
         let machine = self.machine(node);
-        let mut condition = machine.condition.lock();
-        (condition.is_struck, condition.struck_until) = (true, condition.struck_until.max(until));
-        machine.installation.strike(fault, &mut chance)
+        let mut disk_state = machine.disk_state.lock();
+        (disk_state.had_fault, disk_state.faulty_until) = (true, disk_state.faulty_until.max(until));
+        machine.installation.strike(fault, &mut rng)
     }
 
     fn pause_until(&mut self, node: NodeId, until: Duration) {
@@ -234,9 +235,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
         let end = self.now().saturating_add(duration);
         while self.now() < end {
-            let wait = draw_interval(&mut self.chance, gap, Resolution::Nanos);
+            let wait = draw_interval(&mut self.rng, gap, Resolution::Nanos);
             self.run_for(wait.min(end.saturating_sub(self.now())));
-            let fault = self.chance.pick(kinds);
+            let fault = self.rng.pick(kinds);
             if let Some(fault) = fault.filter(|_| self.now() < end && self.scheduler.lock().faults.admit()) {
                 self.inject(*fault);
             }
@@ -250,13 +251,13 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Injects one fault on a random machine, for a random duration.
     pub fn inject(&mut self, fault: Fault) {
-        let node = NodeId(self.chance.between(1, self.setup.nodes));
+        let node = NodeId(self.rng.between(1, self.setup.nodes));
         self.inject_at(node, fault);
     }
 
     /// Injects one fault for a random duration. A fault that affects a single machine affects `node`.
     pub fn inject_at(&mut self, node: impl Into<NodeId>, fault: Fault) {
-        let duration = skewed(&mut self.chance, self.setup.fault_duration_max);
+        let duration = skewed(&mut self.rng, self.setup.fault_duration_max);
         self.inject_for(node, fault, duration);
     }
 
@@ -265,54 +266,54 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.scheduler.lock().faults.resume();
         let (node, until) = (node.into(), self.now().saturating_add(duration));
         match fault {
-            Fault::Crash => self.bring_down(node, End::PowerLoss, duration),
-            Fault::Kill => self.bring_down(node, End::Kill, duration),
+            Fault::Crash => self.crash_during_write(node, End::PowerLoss, duration),
+            Fault::Kill => self.crash_during_write(node, End::Kill, duration),
             Fault::Blackout => {
-                self.nodes().into_iter().for_each(|node| self.bring_down(node, End::PowerLoss, duration));
+                self.nodes()
+                    .into_iter()
+                    .for_each(|node| self.crash_during_write(node, End::PowerLoss, duration));
             }
             Fault::Pause => self.pause_until(node, until),
             Fault::Partition | Fault::Cut => {
-                let links =
-                    partition::around(node, &self.nodes(), fault == Fault::Partition, &mut self.chance);
+                let links = partition::around(node, &self.nodes(), fault == Fault::Partition, &mut self.rng);
                 self.cut_until(&links, until);
             }
-            Fault::Storm => self.begin_storm(until),
+            Fault::Storm => self.inject_network_burst(until),
             Fault::DiskError => {
-                let error = DISK_ERRORS[self.chance.below(DISK_ERRORS.len() as u64) as usize];
-                self.strike_until(node, error, until);
+                let error = DISK_ERRORS[self.rng.below(DISK_ERRORS.len() as u64) as usize];
+                self.inject_disk_fault_until(node, error, until);
             }
-            Fault::DiskFull => drop(self.strike_until(node, DiskFault::StaysFull, until)),
+            Fault::DiskFull => drop(self.inject_disk_fault_until(node, DiskFault::StaysFull, until)),
             Fault::DiskStall => self.stall_disk(node, duration),
             Fault::WallJump => {
-                let most =
-                    WALL_JUMP_MILLIS_MAX[self.chance.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
-                let skew_millis = self.chance.between(0, 2 * most).cast_signed() - most.cast_signed();
+                let most = WALL_JUMP_MILLIS_MAX[self.rng.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
+                let skew_millis = self.rng.between(0, 2 * most).cast_signed() - most.cast_signed();
                 self.set_wall(node, skew_millis, None);
                 self.scheduler.lock().queue.schedule_at(until, Event::WallJumpEnd(node));
             }
         }
     }
 
-    fn bring_down(&mut self, node: NodeId, end: End, down_for: Duration) {
+    fn crash_during_write(&mut self, node: NodeId, end: End, down_for: Duration) {
         if self.machine(node).running.is_none() {
             return;
         }
-        if self.chance.one_in(4) {
+        if self.rng.one_in(4) {
             return self.end(node, end, Some(down_for));
         }
-        let most = if self.chance.one_in(2) { 2 } else { DOOM_OPERATIONS_MAX };
-        let operations = self.chance.below(most);
-        self.doom(node, operations, Doom { end, down_for: Some(down_for) });
+        let most = if self.rng.one_in(2) { 2 } else { CRASH_OPERATIONS_MAX };
+        let operations = self.rng.below(most);
+        self.schedule_crash(node, operations, PendingCrash { end, down_for: Some(down_for) });
     }
 
-    fn begin_storm(&mut self, until: Duration) {
-        let chance = &mut self.chance;
-        let mut odds = || [0, 2, 5, 20][chance.below(4) as usize];
+    fn inject_network_burst(&mut self, until: Duration) {
+        let rng = &mut self.rng;
+        let mut odds = || [0, 2, 5, 20][rng.below(4) as usize];
         let (lost_one_in, doubled_one_in, late_one_in) = (odds(), odds(), odds());
-        let delay = Duration::ZERO..=skewed(chance, Duration::from_millis(100));
+        let delay = Duration::ZERO..=skewed(rng, Duration::from_millis(100));
         let lateness_max = self.setup.fault_duration_max;
-        let storm = Weather { delay, lost_one_in, doubled_one_in, late_one_in, lateness_max };
-        self.tell(format_args!("{storm:?}{}", until_when(until)));
-        self.sockets.lock().network.set_temporary_model(storm.link_model(), until);
+        let burst = NetworkFaults { delay, lost_one_in, doubled_one_in, late_one_in, lateness_max };
+        self.log(format_args!("{burst:?}{}", until_when(until)));
+        self.sockets.lock().network.set_temporary_model(burst.link_model(), until);
     }
 }

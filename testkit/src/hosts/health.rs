@@ -22,11 +22,11 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     pub fn health(&self, node: impl Into<NodeId>) -> Health {
         let Some(machine) = self.machines.get(&node.into()) else { return Health::Down };
         let Some(running) = &machine.running else { return Health::Down };
-        let (now, disk) = (self.now(), *machine.condition.lock());
-        let is_disk_bad = now < disk.struck_until.max(disk.stalled_until) || disk.is_doomed;
+        let (now, disk) = (self.now(), *machine.disk_state.lock());
+        let is_disk_bad = now < disk.faulty_until.max(disk.stalled_until) || disk.has_pending_crash;
         if now < running.paused_until {
             Health::Paused
-        } else if is_disk_bad || *machine.wall.lock() != machine.usual_wall {
+        } else if is_disk_bad || *machine.wall.lock() != machine.normal_wall {
             Health::Ailing
         } else {
             Health::Well
@@ -39,7 +39,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     }
 
     /// Returns whether frames may be lost on links that are not cut, or late frames are still in flight.
-    pub fn is_stormy(&self) -> bool {
+    pub fn is_network_unreliable(&self) -> bool {
         let now = self.now();
         self.sockets.lock().network.is_unreliable(now)
     }

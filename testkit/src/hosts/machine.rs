@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use consensus_api::StorageError;
 
-use super::clock::Wall;
+use super::clock::WallClock;
 use super::disk::{Disk, SlowStorage};
 use super::executor::Executor;
 use super::network::SimulatedTransport;
-use super::process::{Condition, Process};
+use super::process::{DiskState, Process};
 use super::setup::Setup;
 use crate::Random;
 use crate::kernel::disk::DiskFault;
@@ -43,7 +43,7 @@ pub(super) trait Installation<A> {
     ) -> Result<Starting<A>, StorageError>;
     fn let_power_fail_after(&mut self, operations: u64);
     fn end(&mut self, end: End);
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool;
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
     fn calm(&mut self);
 }
 
@@ -80,8 +80,8 @@ where
         }
     }
 
-    fn strike(&mut self, fault: DiskFault, chance: &mut Random) -> bool {
-        self.disk.strike(fault, chance)
+    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+        self.disk.strike(fault, rng)
     }
 
     fn calm(&mut self) {
@@ -98,7 +98,7 @@ pub(super) enum End {
 
 /// A crash that waits for a write to interrupt.
 #[derive(Clone, Copy)]
-pub(super) struct Doom {
+pub(super) struct PendingCrash {
     pub(super) end: End,
     /// The downtime after the crash. `None` means until the machine is started explicitly.
     pub(super) down_for: Option<Duration>,
@@ -111,7 +111,7 @@ pub(super) struct Running<A> {
     pub(super) app: Shared<Option<A>>,
     pub(super) executor: Executor,
     pub(super) paused_until: Duration,
-    pub(super) doom: Option<Doom>,
+    pub(super) pending_crash: Option<PendingCrash>,
 }
 
 impl<A> Drop for Running<A> {
@@ -124,26 +124,34 @@ impl<A> Drop for Running<A> {
 
 pub(super) struct Machine<A> {
     pub(super) installation: Box<dyn Installation<A>>,
-    pub(super) condition: Shared<Condition>,
-    pub(super) wall: Shared<Wall>,
+    pub(super) disk_state: Shared<DiskState>,
+    pub(super) wall: Shared<WallClock>,
     /// The wall clock settings without faults.
-    pub(super) usual_wall: Wall,
-    pub(super) lives: u64,
+    pub(super) normal_wall: WallClock,
+    pub(super) starts: u64,
     pub(super) running: Option<Running<A>>,
-    pub(super) has_turn_planned: bool,
+    pub(super) is_poll_scheduled: bool,
 }
 
 impl<A> Machine<A> {
-    pub(super) fn new(installation: Box<dyn Installation<A>>, setup: &Setup, chance: &mut Random) -> Self {
+    pub(super) fn new(installation: Box<dyn Installation<A>>, setup: &Setup, rng: &mut Random) -> Self {
         let skew_max = setup.wall_skew_max.min(setup.wall_bound.unwrap_or(Duration::MAX)).as_millis() as u64;
-        let skew_millis = chance.between(0, 2 * skew_max).cast_signed() - skew_max.cast_signed();
-        let usual_wall = Wall { skew_millis, bound: setup.wall_bound };
-        let (condition, wall) = (Shared::default(), Shared::new(usual_wall));
-        Self { installation, condition, wall, usual_wall, lives: 0, running: None, has_turn_planned: false }
+        let skew_millis = rng.between(0, 2 * skew_max).cast_signed() - skew_max.cast_signed();
+        let normal_wall = WallClock { skew_millis, bound: setup.wall_bound };
+        let (disk_state, wall) = (Shared::default(), Shared::new(normal_wall));
+        Self {
+            installation,
+            disk_state,
+            wall,
+            normal_wall,
+            starts: 0,
+            running: None,
+            is_poll_scheduled: false,
+        }
     }
 
     /// Returns the running process, unless it is paused.
-    pub(super) fn awake(&self, now: Duration) -> Option<&Running<A>> {
+    pub(super) fn unpaused(&self, now: Duration) -> Option<&Running<A>> {
         self.running.as_ref().filter(|running| running.paused_until <= now)
     }
 }

@@ -23,12 +23,12 @@ mod clock;
 mod disk;
 mod executor;
 mod faults;
+mod faulty;
 mod health;
-mod hindered;
-mod hindrances;
 mod machine;
 mod network;
 mod process;
+mod replica_faults;
 mod scheduler;
 mod setup;
 mod simulation;
@@ -36,13 +36,20 @@ mod simulation;
 pub use clock::{SimulatedClock, WALL_START};
 pub use disk::{Disk, SlowStorage};
 pub use faults::Fault;
+pub use faulty::{Faulty, FaultyLog};
 pub use health::Health;
-pub use hindered::{Hindered, HinderedLog};
-pub use hindrances::{Hindrance, Hindrances, Tally};
 pub use machine::{Boot, BootError};
 pub use network::{SimulatedTransport, Traffic};
 pub use process::Process;
-pub use setup::{Setup, Weather};
+pub use replica_faults::{ReplicaFault, ReplicaFaultCounts, ReplicaFaults};
+pub use setup::{NetworkFaults, Setup};
 pub use simulation::{Simulation, Task};
 
 pub use crate::kernel::disk::DiskFault;
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    Faulty as Hindered, FaultyLog as HinderedLog, NetworkFaults as Weather, ReplicaFault as Hindrance,
+    ReplicaFaultCounts as Tally, ReplicaFaults as Hindrances,
+};

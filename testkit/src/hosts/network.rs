@@ -18,9 +18,9 @@ const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Capacity of a process's inbox. Further frames are dropped.
 const INBOX_FRAMES_MAX: usize = 1 << 16;
 /// Maximum time to connect, or to learn that a peer has closed its sockets.
-const DIAL_MAX: Duration = Duration::from_millis(100);
+const CONNECT_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Maximum time to detect that the other end of a connection no longer responds.
-const SILENCE_MAX: Duration = Duration::from_secs(8);
+const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 
 /// Totals of the traffic that all processes have sent.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -33,7 +33,7 @@ pub struct Traffic {
 
 /// The receiving socket of one incarnation of a process.
 struct Port {
-    life: u64,
+    incarnation: u64,
     inbox: VecDeque<TransportEvent>,
     waker: Option<Waker>,
 }
@@ -87,9 +87,9 @@ impl Sockets {
         self.scheduler.lock().queue.schedule_at(due, Event::Probe { from, to });
     }
 
-    fn open_port(&mut self, node: NodeId, life: u64) {
-        self.ports.insert(node, Port { life, inbox: VecDeque::new(), waker: None });
-        self.probe_links(|from, to| from == node || to == node, DIAL_MAX);
+    fn open_port(&mut self, node: NodeId, incarnation: u64) {
+        self.ports.insert(node, Port { incarnation, inbox: VecDeque::new(), waker: None });
+        self.probe_links(|from, to| from == node || to == node, CONNECT_DELAY_MAX);
     }
 
     /// Closes the sockets of a process. If `is_silent`, as after a power loss, the peers get no reset and must time out.
@@ -98,7 +98,7 @@ impl Sockets {
         for (_, connection) in self.connections.iter_mut().filter(|((from, _), _)| *from == node) {
             *connection = Connection::Untried;
         }
-        self.probe_links(|_, to| to == node, if is_silent { SILENCE_MAX } else { DIAL_MAX });
+        self.probe_links(|_, to| to == node, if is_silent { IDLE_TIMEOUT_MAX } else { CONNECT_DELAY_MAX });
     }
 
     /// Cuts one direction of a link until `until`, and schedules the probes that detect the cut and its end.
@@ -108,14 +108,14 @@ impl Sockets {
         }
         self.network.cut(from, to, until);
         self.is_partitioned = true;
-        self.schedule_probe(from, to, self.now(), SILENCE_MAX);
-        self.schedule_probe(from, to, until, DIAL_MAX);
+        self.schedule_probe(from, to, self.now(), IDLE_TIMEOUT_MAX);
+        self.schedule_probe(from, to, until, CONNECT_DELAY_MAX);
     }
 
     pub(super) fn heal(&mut self) {
         self.network.heal();
         self.is_partitioned = false;
-        self.probe_links(|_, _| true, DIAL_MAX);
+        self.probe_links(|_, _| true, CONNECT_DELAY_MAX);
     }
 
     pub(super) fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
@@ -124,7 +124,7 @@ impl Sockets {
 
     /// Returns the incarnation of `to` that a frame from `from` would reach now.
     fn reaches(&self, from: NodeId, to: NodeId) -> Option<u64> {
-        self.ports.get(&to).filter(|_| !self.is_cut(from, to)).map(|port| port.life)
+        self.ports.get(&to).filter(|_| !self.is_cut(from, to)).map(|port| port.incarnation)
     }
 
     /// Updates a sender's view of its connection, and reports any change as a transport event.
@@ -139,10 +139,10 @@ impl Sockets {
         let Some(connection) = connection.filter(|connection| **connection != found) else { return };
         let previous = std::mem::replace(connection, found);
         if found == Connection::Closed || matches!(previous, Connection::Open(_)) {
-            self.hand_over(from, TransportEvent::Unreachable(to));
+            self.push_event(from, TransportEvent::Unreachable(to));
         }
         if found != Connection::Closed {
-            self.hand_over(from, TransportEvent::Connected(to));
+            self.push_event(from, TransportEvent::Connected(to));
         }
     }
 
@@ -159,11 +159,11 @@ impl Sockets {
             self.network.receive(packet, rejection, queue, journal)
         };
         if let Some(frame) = frame {
-            self.hand_over(to, TransportEvent::Frame { from, frame });
+            self.push_event(to, TransportEvent::Frame { from, frame });
         }
     }
 
-    fn hand_over(&mut self, to: NodeId, arrival: TransportEvent) {
+    fn push_event(&mut self, to: NodeId, arrival: TransportEvent) {
         let Some(port) = self.ports.get_mut(&to) else { return };
         port.inbox.push_back(arrival);
         if let Some(waker) = port.waker.take() {
@@ -176,7 +176,7 @@ impl Sockets {
         let is_connected = match self.connections.get(&(from, to)).ok_or(SendError::UnknownPeer)? {
             Connection::Closed => return Err(SendError::Unreachable),
             Connection::Untried => reached.is_some(),
-            Connection::Open(life) => reached == Some(*life),
+            Connection::Open(incarnation) => reached == Some(*incarnation),
         };
         let Scheduler { queue, journal, .. } = &mut *self.scheduler.lock();
         // As with TCP, the sender does not learn that the frame was dropped.
@@ -189,12 +189,12 @@ impl Sockets {
 pub struct SimulatedTransport {
     pub(super) sockets: Shared<Sockets>,
     pub(super) node: NodeId,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
 }
 
 impl SimulatedTransport {
     fn is_open(&self, sockets: &Sockets) -> bool {
-        sockets.ports.get(&self.node).is_some_and(|port| port.life == self.life)
+        sockets.ports.get(&self.node).is_some_and(|port| port.incarnation == self.incarnation)
     }
 }
 
@@ -206,7 +206,7 @@ impl Transport for SimulatedTransport {
                 "node {other} was started on machine {own}; use `Process::id`"
             )));
         }
-        self.sockets.lock().open_port(self.node, self.life);
+        self.sockets.lock().open_port(self.node, self.incarnation);
         Ok(())
     }
 
@@ -223,7 +223,9 @@ impl Transport for SimulatedTransport {
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         let mut sockets = self.sockets.lock();
-        let Some(port) = sockets.ports.get_mut(&self.node).filter(|port| port.life == self.life) else {
+        let Some(port) =
+            sockets.ports.get_mut(&self.node).filter(|port| port.incarnation == self.incarnation)
+        else {
             return Poll::Pending;
         };
         port.waker = Some(cx.waker().clone());

@@ -16,25 +16,25 @@ use crate::shared::Shared;
 
 /// The fault state of a machine's disk.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Condition {
+pub(super) struct DiskState {
     pub(super) stalled_until: Duration,
     /// End of the injected faults.
-    pub(super) struck_until: Duration,
+    pub(super) faulty_until: Duration,
     /// Whether the disk had a fault during this incarnation of the process.
-    pub(super) is_struck: bool,
+    pub(super) had_fault: bool,
     /// Whether the power will fail during one of the next writes.
-    pub(super) is_doomed: bool,
+    pub(super) has_pending_crash: bool,
 }
 
 /// A shared handle to one incarnation of a machine's process, from its start to its end.
 #[derive(Clone)]
 pub struct Process {
     pub(super) node: NodeId,
-    pub(super) life: u64,
-    pub(super) chance: Random,
+    pub(super) incarnation: u64,
+    pub(super) rng: Random,
     pub(super) clock: SimulatedClock,
     pub(super) scheduler: Shared<Scheduler>,
-    pub(super) condition: Shared<Condition>,
+    pub(super) disk_state: Shared<DiskState>,
     /// The cause of the exit that follows the current poll.
     pub(super) exit: Shared<Option<String>>,
 }
@@ -46,8 +46,8 @@ impl Process {
     }
 
     /// Returns the number of starts on this machine, including the start of this process.
-    pub const fn life(&self) -> u64 {
-        self.life
+    pub const fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
     /// Returns a seed that is unique to this node and incarnation.
@@ -57,7 +57,7 @@ impl Process {
 
     /// Returns a random stream. Within one incarnation, the same name gives the same stream.
     pub fn random(&self, name: &str) -> Random {
-        self.chance.stream(name, 0)
+        self.rng.stream(name, 0)
     }
 
     /// Returns the clocks of the process.
@@ -76,18 +76,18 @@ impl Process {
     }
 
     /// Returns whether faults have stopped. See [`Simulation::stop_faults`](super::Simulation::stop_faults).
-    pub fn is_calm(&self) -> bool {
+    pub fn is_recovery_phase(&self) -> bool {
         self.scheduler.lock().faults.stopped_at().is_some()
     }
 
     /// Returns whether the disk had a fault during this incarnation. Without a fault, a storage error is a bug.
     pub fn may_disk_fail(&self) -> bool {
-        let condition = self.condition.lock();
-        condition.is_struck || condition.is_doomed
+        let disk_state = self.disk_state.lock();
+        disk_state.had_fault || disk_state.has_pending_crash
     }
 
     /// Adds a line to the journal, prefixed with the node's id.
-    pub fn tell(&self, what: impl Display) {
+    pub fn log(&self, what: impl Display) {
         let line = format!("node {}: {what}", self.node);
         self.scheduler.lock().log(Kind::Note, Some(self.node), line);
     }
@@ -122,6 +122,9 @@ impl Process {
 
 impl fmt::Debug for Process {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Process").field("node", &self.node).field("life", &self.life).finish_non_exhaustive()
+        f.debug_struct("Process")
+            .field("node", &self.node)
+            .field("life", &self.incarnation)
+            .finish_non_exhaustive()
     }
 }

@@ -16,7 +16,7 @@ pub struct Setup {
     /// Number of machines. Their node ids start at 1.
     pub nodes: u64,
     /// The network's delay and fault rates at the start and in the recovery phase.
-    pub weather: Weather,
+    pub weather: NetworkFaults,
     /// Time that a disk takes to write and sync all queued batches.
     pub disk_delay: RangeInclusive<Duration>,
     /// Scheduling delay: the time from the wake-up of a process until it is polled. That poll also handles all wake-ups in between.
@@ -44,7 +44,7 @@ impl Setup {
         Self {
             seed,
             nodes,
-            weather: Weather::FAIR,
+            weather: NetworkFaults::RELIABLE,
             disk_delay: Duration::from_micros(100)..=Duration::from_millis(4),
             turn_delay: Duration::ZERO..=Duration::from_micros(100),
             drift_ppm_max: 500,
@@ -66,7 +66,7 @@ impl Setup {
 
 /// The delay and the fault rates of the network. A field `*_one_in` is a probability of 1/n; 0 means never.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Weather {
+pub struct NetworkFaults {
     /// Delay of a frame. The frames of a lane stay in order, except for late frames and duplicates.
     pub delay: RangeInclusive<Duration>,
     /// Rate of frames that are lost silently.
@@ -79,9 +79,9 @@ pub struct Weather {
     pub lateness_max: Duration,
 }
 
-impl Weather {
+impl NetworkFaults {
     /// A network without faults: every frame arrives once, in order, within 1 ms.
-    pub const FAIR: Self = Self {
+    pub const RELIABLE: Self = Self {
         delay: Duration::from_micros(100)..=Duration::from_millis(1),
         lost_one_in: 0,
         doubled_one_in: 0,

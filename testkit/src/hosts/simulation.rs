@@ -37,8 +37,8 @@ pub struct Simulation<A> {
     pub(super) sockets: Shared<Sockets>,
     pub(super) machines: BTreeMap<NodeId, Machine<A>>,
     /// The stream for random faults.
-    pub(super) chance: Random,
-    turns: Random,
+    pub(super) rng: Random,
+    poll_rng: Random,
 }
 
 /// A handle to a task that was spawned on a process.
@@ -77,13 +77,13 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let network = Network::new(setup.weather.link_model(), root.stream("network", 0));
         let sockets = Shared::new(Sockets::new(scheduler.clone(), &nodes, network));
         let machine = |node: &NodeId| {
-            let mut chance = root.stream("machine", node.0);
-            let installed = Installed { disk: disk(chance.next()), program: program.clone() };
-            (*node, Machine::new(Box::new(installed), &setup, &mut chance))
+            let mut rng = root.stream("machine", node.0);
+            let installed = Installed { disk: disk(rng.next()), program: program.clone() };
+            (*node, Machine::new(Box::new(installed), &setup, &mut rng))
         };
         let machines = nodes.iter().map(machine).collect();
-        let (chance, turns) = (root.stream("faults", 0), root.stream("turns", 0));
-        let mut simulation = Self { setup, scheduler, sockets, machines, chance, turns };
+        let (rng, poll_rng) = (root.stream("faults", 0), root.stream("turns", 0));
+        let mut simulation = Self { setup, scheduler, sockets, machines, rng, poll_rng };
         nodes.into_iter().for_each(|node| simulation.start(node));
         simulation
     }
@@ -129,7 +129,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     }
 
     /// Adds a line to the journal.
-    pub fn tell(&self, what: impl Display) {
+    pub fn log(&self, what: impl Display) {
         self.log_event(Kind::Note, None, what);
     }
 
@@ -232,10 +232,10 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (node, patience) = (node.into(), self.setup.patience);
+        let (node, timeout) = (node.into(), self.setup.patience);
         let task = self.spawn(node, work);
-        if !self.run_until(patience, |_| task.is_over()) {
-            self.fail(format!("a call on node {node} has not ended within {patience:?}"));
+        if !self.run_until(timeout, |_| task.is_over()) {
+            self.fail(format!("a call on node {node} has not ended within {timeout:?}"));
         }
         task.take()
     }
@@ -249,23 +249,24 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.log_event(Kind::Start, node, format_args!("node {node} starts"));
         let (setup, scheduler, sockets) = (self.setup.clone(), self.scheduler.clone(), self.sockets.clone());
         let (now, machine) = (self.now(), self.machine(node));
-        let struck_until = machine.condition.lock().struck_until;
-        machine.condition.lock().is_struck = now < struck_until;
-        machine.lives += 1;
-        let (life, turn) = (machine.lives, Shared::default());
-        let mut chance = Random::new(setup.seed).stream("process", node.0).stream("life", life);
+        let faulty_until = machine.disk_state.lock().faulty_until;
+        machine.disk_state.lock().had_fault = now < faulty_until;
+        machine.starts += 1;
+        let (incarnation, poll_state) = (machine.starts, Shared::default());
+        let mut rng = Random::new(setup.seed).stream("process", node.0).stream("life", incarnation);
         let clock = SimulatedClock::new(
             scheduler.clone(),
             machine.wall.clone(),
-            turn.clone(),
+            poll_state.clone(),
             setup.drift_ppm_max,
-            &mut chance,
+            &mut rng,
         );
-        let condition = machine.condition.clone();
-        let process = Process { node, life, chance, clock, scheduler, condition, exit: Shared::default() };
-        let (executor, app) = (Executor::new(turn), Shared::new(None));
+        let disk_state = machine.disk_state.clone();
+        let process =
+            Process { node, incarnation, rng, clock, scheduler, disk_state, exit: Shared::default() };
+        let (executor, app) = (Executor::new(poll_state), Shared::new(None));
         let within = executor.handle().enter();
-        let transport = SimulatedTransport { sockets, node, life };
+        let transport = SimulatedTransport { sockets, node, incarnation };
         let starting = machine.installation.boot(process.clone(), transport, &setup);
         let (exits, started) = (process.clone(), app.clone());
         tokio::spawn(async move {
@@ -275,7 +276,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             }
         });
         drop(within);
-        machine.running = Some(Running { process, app, executor, paused_until: Duration::ZERO, doom: None });
+        machine.running =
+            Some(Running { process, app, executor, paused_until: Duration::ZERO, pending_crash: None });
     }
 
     #[track_caller]
@@ -293,68 +295,68 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let machine = self.machine(node);
         machine.installation.end(end);
         machine.running = None;
-        machine.condition.lock().is_doomed = false;
-        let after_incarnation = machine.lives;
+        machine.disk_state.lock().has_pending_crash = false;
+        let after_incarnation = machine.starts;
         if let Some(wait) = down_for {
             self.scheduler.lock().queue.schedule_in(wait, Event::Start { node, after_incarnation });
         }
     }
 
     /// Executes the pending crash of a process. Returns false if no crash was pending.
-    pub(super) fn meet_doom(&mut self, node: NodeId) -> bool {
-        let doom = self.machine(node).running.as_ref().and_then(|running| running.doom);
-        doom.map(|doom| self.end(node, doom.end, doom.down_for)).is_some()
+    pub(super) fn crash_if_pending(&mut self, node: NodeId) -> bool {
+        let pending_crash = self.machine(node).running.as_ref().and_then(|running| running.pending_crash);
+        pending_crash.map(|pending_crash| self.end(node, pending_crash.end, pending_crash.down_for)).is_some()
     }
 
     /// Handles the next event. Returns false if no event is due by `end`.
     fn step(&mut self, end: Duration) -> bool {
         let now = self.now();
         for (node, machine) in &mut self.machines {
-            if !machine.has_turn_planned && machine.awake(now).is_some_and(|it| it.executor.has_work()) {
-                machine.has_turn_planned = true;
-                let delay = Resolution::Nanos.uniform(&mut self.turns, &self.setup.turn_delay);
+            if !machine.is_poll_scheduled && machine.unpaused(now).is_some_and(|it| it.executor.has_work()) {
+                machine.is_poll_scheduled = true;
+                let delay = Resolution::Nanos.uniform(&mut self.poll_rng, &self.setup.turn_delay);
                 self.scheduler.lock().queue.schedule_in(delay, Event::Poll(*node));
             }
         }
         let Some(event) = self.scheduler.lock().next_event(end) else { return false };
         match event {
             Event::Wake(waker) => waker.wake(),
-            Event::Poll(node) => self.take_turn(node),
+            Event::Poll(node) => self.poll_process(node),
             Event::Frame(packet) => self.sockets.lock().deliver(packet),
             Event::Probe { from, to } => self.sockets.lock().probe(from, to),
-            Event::Start { node, after_incarnation } if self.machine(node).lives == after_incarnation => {
+            Event::Start { node, after_incarnation } if self.machine(node).starts == after_incarnation => {
                 self.start(node);
             }
-            Event::CrashTimeout { node, incarnation: life } if self.machine(node).lives == life => {
-                self.meet_doom(node);
+            Event::CrashTimeout { node, incarnation } if self.machine(node).starts == incarnation => {
+                self.crash_if_pending(node);
             }
             Event::DiskFaultEnd(node) => {
                 let (now, machine) = (self.now(), self.machine(node));
-                if machine.condition.lock().struck_until <= now {
+                if machine.disk_state.lock().faulty_until <= now {
                     machine.installation.calm();
                 }
             }
             Event::WallJumpEnd(node) => {
                 let machine = self.machine(node);
-                *machine.wall.lock() = machine.usual_wall;
+                *machine.wall.lock() = machine.normal_wall;
             }
             Event::Start { .. } | Event::CrashTimeout { .. } | Event::PauseEnd => {}
         }
         true
     }
 
-    fn take_turn(&mut self, node: NodeId) {
+    fn poll_process(&mut self, node: NodeId) {
         let now = self.now();
         let machine = self.machine(node);
-        machine.has_turn_planned = false;
-        let Some(running) = machine.awake(now) else { return };
+        machine.is_poll_scheduled = false;
+        let Some(running) = machine.unpaused(now) else { return };
         let (ran, exit) = (running.executor.run(), running.process.exit.lock().take());
         if let Err(what) = ran {
             self.fail(format_args!("node {node} {what}"));
         }
         if let Some(cause) = exit {
             self.log_event(Kind::Note, node, format_args!("node {node} exits: {cause}"));
-            if !self.meet_doom(node) {
+            if !self.crash_if_pending(node) {
                 self.end(node, End::Kill, Some(RESTART_DELAY));
             }
         }

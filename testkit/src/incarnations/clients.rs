@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use consensus_api::{Error, Payload, SessionId, SessionOp};
 use node::SessionAnswer;
 
-use super::Law;
+use super::Property;
 use super::service::Replica;
 use super::world::World;
 use crate::shared::Shared;
@@ -67,7 +67,7 @@ impl Replica {
             }
             Ok(_) | Err(Error::SessionExpired { .. }) => {
                 let what = format!("answers command {command} of a live session with {reply:?}");
-                world.report(self.node.id(), Err((Law::Sessions, what)));
+                world.report(self.node.id(), Err((Property::Sessions, what)));
             }
             Err(_) => {}
         }
@@ -81,7 +81,7 @@ impl Replica {
         let mut world = world.lock();
         if let Some(other) = world.owners.insert(session, client).filter(|other| *other != client) {
             let what = format!("gives client {client} the ID {session:?}, which client {other} has got");
-            world.report(self.node.id(), Err((Law::Sessions, what)));
+            world.report(self.node.id(), Err((Property::Sessions, what)));
         }
         world.clients[client].session.get_or_insert((session, self.incarnation));
     }
@@ -95,7 +95,7 @@ impl Replica {
         let Ok(state) = self.node.read(|machine| machine.values.0.clone()).await else { return false };
         let mut world = world.lock();
         let checked = if is_stale {
-            Err((Law::Isolation, format!("answers a read with {state:?} from its old log")))
+            Err((Property::Isolation, format!("answers a read with {state:?} from its old log")))
         } else {
             world.histories[self.incarnation].check_prefix(&state, len_min)
         };

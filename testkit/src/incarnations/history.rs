@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::Law;
+use super::Property;
 
 /// The result of a check. An error has the violated property and a description.
-pub(super) type Checked = Result<(), (Law, String)>;
+pub(super) type Checked = Result<(), (Property, String)>;
 
 pub(super) struct History {
     /// The values of the initial state, and then the applied commands.
@@ -33,24 +33,30 @@ impl History {
         if state.len() >= len_min && self.values.starts_with(state) {
             return Ok(());
         }
-        Err((Law::Agreement, format!("has {state:?}, not {len_min} or more values of {:?}", self.values)))
+        Err((
+            Property::Agreement,
+            format!("has {state:?}, not {len_min} or more values of {:?}", self.values),
+        ))
     }
 
     /// Checks that a replica may apply `command` to `state`, and records the command.
     pub(super) fn apply(&mut self, state: &[u64], command: u64) -> Checked {
         if !self.sent.contains(&command) {
-            return Err((Law::Isolation, format!("applies command {command} of another incarnation")));
+            return Err((Property::Isolation, format!("applies command {command} of another incarnation")));
         }
         self.check_state(state)?;
         match self.values.get(state.len()) {
             Some(other) if *other != command => {
-                return Err((Law::Agreement, format!("applies command {command} in the place of {other}")));
+                return Err((
+                    Property::Agreement,
+                    format!("applies command {command} in the place of {other}"),
+                ));
             }
             Some(_) => {}
             None => self.values.push(command),
         }
         if state.contains(&command) {
-            return Err((Law::Sessions, format!("applies command {command} twice")));
+            return Err((Property::Sessions, format!("applies command {command} twice")));
         }
         Ok(())
     }
@@ -59,13 +65,13 @@ impl History {
     pub(super) fn acknowledge(&mut self, command: u64, (answered, position): (u64, u64)) -> Checked {
         if answered != command {
             return Err((
-                Law::Sessions,
+                Property::Sessions,
                 format!("answers command {command} with the response to {answered}"),
             ));
         }
         if self.values.get(position as usize) != Some(&command) {
             return Err((
-                Law::Agreement,
+                Property::Agreement,
                 format!("acknowledges command {command}, which is not at {position}"),
             ));
         }

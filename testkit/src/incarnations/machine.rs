@@ -53,7 +53,7 @@ impl StateMachine for Machine {
         self.values.restore(from)?;
         let mut world = self.world.lock();
         // An initial member with a wrong backup must restore the backup before it can detect the mismatch.
-        if world.places.get(&self.node).is_none_or(|place| !place.has_wrong_backup) {
+        if world.placements.get(&self.node).is_none_or(|placement| !placement.has_wrong_backup) {
             let checked = world.histories[self.incarnation].check_state(&self.values.0);
             world.report(self.node, checked);
         }

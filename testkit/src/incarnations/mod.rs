@@ -30,7 +30,7 @@ use scenario::Scenario;
 /// A property that a run checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Law {
+pub enum Property {
     /// A replica with the log of an earlier incarnation is not recorded as a member, applies no newer command and answers no read.
     Isolation,
     /// Every replica begins with the initial state and applies the same commands. A read returns all acknowledged writes.
@@ -41,7 +41,7 @@ pub enum Law {
     Progress,
 }
 
-impl fmt::Display for Law {
+impl fmt::Display for Property {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Isolation => "no log of another incarnation takes part",
@@ -59,7 +59,7 @@ pub struct Plan {
     /// The source of all randomness.
     pub seed: u64,
     /// The only property to check. `None` checks all properties.
-    pub watched_by: Option<Law>,
+    pub watched_by: Option<Property>,
     /// Whether each journal line is also printed to standard error.
     pub tells: bool,
 }
@@ -86,7 +86,7 @@ pub struct Report {
 #[non_exhaustive]
 pub struct Failed {
     /// The violated property, or `None` after a panic.
-    pub law: Option<Law>,
+    pub property: Option<Property>,
     /// The seed, the observed state, and the last lines of the journal.
     pub what: String,
 }
@@ -100,6 +100,6 @@ pub fn run<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Result
     let mut scenario = Scenario::start::<E, D>(plan, disk);
     let ran = node::caught(|| scenario.run());
     let (digest, world) = (scenario.simulation.digest(), scenario.world.lock());
-    let law = world.violation.as_ref().map(|(law, _)| *law);
-    ran.map(|()| Report { digest, counts: world.counts.clone() }).map_err(|what| Failed { law, what })
+    let property = world.violation.as_ref().map(|(property, _)| *property);
+    ran.map(|()| Report { digest, counts: world.counts.clone() }).map_err(|what| Failed { property, what })
 }

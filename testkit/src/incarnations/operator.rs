@@ -6,7 +6,7 @@ use super::clients::Client;
 use super::history::History;
 use super::scenario::Scenario;
 use super::service::Replica;
-use super::world::{Backup, Job, Place};
+use super::world::{Backup, Job, Placement};
 use crate::hosts::DiskFault;
 
 const INCARNATIONS: usize = 3;
@@ -26,31 +26,31 @@ impl Scenario {
         let mut stale = None;
         for _ in 0..INCARNATIONS {
             let mut hosts = self.simulation.nodes();
-            hosts.rotate_left(self.chance.below(4) as usize);
-            let (initial, others) = hosts.split_at([1, 2, 3, 3][self.chance.below(4) as usize]);
+            hosts.rotate_left(self.rng.below(4) as usize);
+            let (initial, others) = hosts.split_at([1, 2, 3, 3][self.rng.below(4) as usize]);
             // A sole initial member with an old log would simply continue the old group.
             if stale.is_some_and(|stale| initial == [stale]) {
                 self.delete(stale.take());
             }
             let mut members = initial.to_vec();
             self.bootstrap(initial, stale);
-            self.pass(2000);
+            self.run_for_up_to(2000);
             for &host in others {
-                if self.can_add_members && (stale == Some(host) || self.chance.one_in(2)) {
+                if self.can_add_members && (stale == Some(host) || self.rng.one_in(2)) {
                     self.add(host, &members, stale == Some(host));
                     members.push(host);
                 }
             }
             self.back_up(&members);
             self.add_clients();
-            self.pass(3000);
+            self.run_for_up_to(3000);
             self.write(&members);
             for member in &members {
                 self.retry(&format!("node {member} answers a read"), &[*member], Replica::read);
             }
             // Only a sole initial member can be a quorum by itself.
-            stale = self.chance.pick(&members).copied();
-            stale = stale.filter(|stale| initial != [*stale] && !self.chance.one_in(4));
+            stale = self.rng.pick(&members).copied();
+            stale = stale.filter(|stale| initial != [*stale] && !self.rng.one_in(4));
             self.end_incarnation(stale);
         }
     }
@@ -63,18 +63,18 @@ impl Scenario {
             Source::Given(values) => (values, "given initial states"),
             Source::Restored(backup) => (&backup.values, "restores"),
         };
-        self.simulation.tell(format_args!("{members:?} bootstrap an incarnation: {mark}, {values:?}"));
+        self.simulation.log(format_args!("{members:?} bootstrap an incarnation: {mark}, {values:?}"));
         self.world.lock().histories.push(History::new(values.clone()));
         self.world.lock().count(mark);
         self.add_clients();
         let stale = stale.filter(|stale| members.contains(stale));
-        let has_odd = stale.is_none() && members.len() > 1 && self.chance.one_in(2);
-        let mistaken = stale.or(self.chance.pick(members).copied().filter(|_| has_odd));
+        let has_mismatch = stale.is_none() && members.len() > 1 && self.rng.one_in(2);
+        let mistaken = stale.or(self.rng.pick(members).copied().filter(|_| has_mismatch));
         for &host in members.iter().filter(|host| Some(**host) != mistaken) {
             self.start_initial(host, members, source.clone(), false);
         }
         if let Some(host) = mistaken {
-            if has_odd {
+            if has_mismatch {
                 let other = self.draw_other_source(&source);
                 self.world.lock().count("initial members with another state");
                 self.start_initial(host, members, other, true);
@@ -82,7 +82,7 @@ impl Scenario {
                 self.world.lock().count("old logs among initial members");
                 self.start_stale(host, members);
             }
-            self.pass(MISTAKE_MILLIS_MAX);
+            self.run_for_up_to(MISTAKE_MILLIS_MAX);
             self.delete([host]);
             self.start_initial(host, members, source, false);
         }
@@ -90,8 +90,8 @@ impl Scenario {
     }
 
     fn draw_source(&mut self) -> Source {
-        let backup = self.chance.pick(&self.world.lock().backups).cloned();
-        match (self.chance.below(4), backup) {
+        let backup = self.rng.pick(&self.world.lock().backups).cloned();
+        match (self.rng.below(4), backup) {
             (0 | 1, Some(backup)) => Source::Restored(backup),
             (0 | 2, _) => Source::Given(self.draw_values()),
             _ => Source::Given(Vec::new()),
@@ -100,13 +100,13 @@ impl Scenario {
 
     /// Draws initial values that differ from all commands.
     fn draw_values(&mut self) -> Vec<u64> {
-        (0..self.chance.between(2, 5)).map(|_| self.chance.next() | 1 << 63).collect()
+        (0..self.rng.between(2, 5)).map(|_| self.rng.next() | 1 << 63).collect()
     }
 
     fn draw_other_source(&mut self, right: &Source) -> Source {
         match (right, self.draw_source()) {
             // A reversed state has the same length and the same bytes, in another order.
-            (Source::Given(values), Source::Given(_)) if !values.is_empty() && self.chance.one_in(2) => {
+            (Source::Given(values), Source::Given(_)) if !values.is_empty() && self.rng.one_in(2) => {
                 Source::Given(values.iter().rev().copied().collect())
             }
             (Source::Given(right), Source::Given(other)) if *right == other => {
@@ -121,50 +121,51 @@ impl Scenario {
 
     fn start_initial(&mut self, host: NodeId, members: &[NodeId], source: Source, is_wrong: bool) {
         let incarnation = self.world.lock().incarnation();
-        let mut place = Place { incarnation, members: members.to_vec(), ..Place::default() };
+        let mut placement = Placement { incarnation, members: members.to_vec(), ..Placement::default() };
         match source {
-            Source::Given(values) => place.given = values,
+            Source::Given(values) => placement.given = values,
             Source::Restored(backup) => {
-                place.has_wrong_backup = is_wrong;
+                placement.has_wrong_backup = is_wrong;
                 self.do_jobs([host], &Job::Restore(backup, members.to_vec()));
             }
         }
-        self.place(host, place);
+        self.placement(host, placement);
         self.maybe_crash(host);
     }
 
     /// Starts a replica on the log of the previous incarnation.
     fn start_stale(&mut self, host: NodeId, members: &[NodeId]) {
         let incarnation = self.world.lock().incarnation() - 1;
-        self.place(host, Place { incarnation, members: members.to_vec(), ..Place::default() });
+        self.placement(host, Placement { incarnation, members: members.to_vec(), ..Placement::default() });
     }
 
-    fn place(&self, host: NodeId, place: Place) {
-        self.simulation.tell(format_args!("node {host} is to run {place:?}"));
-        self.world.lock().places.insert(host, place);
+    fn placement(&self, host: NodeId, placement: Placement) {
+        self.simulation.log(format_args!("node {host} is to run {placement:?}"));
+        self.world.lock().placements.insert(host, placement);
     }
 
     /// Adds a host as a voter.
     fn add(&mut self, host: NodeId, members: &[NodeId], is_stale: bool) {
-        let mut place = Place { incarnation: self.world.lock().incarnation(), ..Place::default() };
+        let mut placement =
+            Placement { incarnation: self.world.lock().incarnation(), ..Placement::default() };
         if is_stale {
             self.world.lock().count("old logs added");
             self.start_stale(host, &[]);
         } else {
-            if self.chance.one_in(2) {
+            if self.rng.one_in(2) {
                 self.world.lock().count("new members with a state");
-                place.given = self.draw_values();
+                placement.given = self.draw_values();
             }
-            self.place(host, place.clone());
+            self.placement(host, placement.clone());
         }
         self.retry(&format!("node {host} is a learner"), members, move |replica, _| async move {
             replica.node.add_learner(host, "").await.is_ok()
         });
         if is_stale {
-            self.pass(MISTAKE_MILLIS_MAX);
+            self.run_for_up_to(MISTAKE_MILLIS_MAX);
             self.write(members);
             self.delete([host]);
-            self.place(host, place);
+            self.placement(host, placement);
         }
         self.retry(&format!("node {host} is a voter"), members, move |replica, _| async move {
             replica.node.promote(host).await.is_ok()
@@ -183,7 +184,7 @@ impl Scenario {
     }
 
     fn back_up(&mut self, members: &[NodeId]) {
-        let Some(&host) = self.chance.pick(members) else { return };
+        let Some(&host) = self.rng.pick(members) else { return };
         self.retry(&format!("node {host} has a snapshot"), &[host], |replica, world| async move {
             replica.clone().read(world).await && replica.node.take_snapshot().await.is_ok()
         });
@@ -192,18 +193,21 @@ impl Scenario {
 
     /// Deletes all logs except that of `stale`, which is down meanwhile. Either the hosts remove the group, or their disks are replaced.
     fn end_incarnation(&mut self, stale: Option<NodeId>) {
-        self.world.lock().places.clear();
+        self.world.lock().placements.clear();
         if let Some(stale) = stale {
             self.simulation.crash(stale);
         }
         let hosts = self.simulation.nodes().into_iter().filter(|host| Some(*host) != stale);
-        if self.chance.one_in(3) {
+        if self.rng.one_in(3) {
             self.world.lock().count("cluster names reused");
             for host in hosts {
                 self.simulation.crash(host);
-                assert!(self.simulation.strike_disk(host, DiskFault::Wiped), "the disk cannot be wiped");
+                assert!(
+                    self.simulation.inject_disk_fault(host, DiskFault::Wiped),
+                    "the disk cannot be wiped"
+                );
             }
-            self.simulation.calm();
+            self.simulation.stop_faults();
         } else {
             self.world.lock().count("group numbers reused");
             self.delete(hosts);

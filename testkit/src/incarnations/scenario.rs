@@ -7,7 +7,7 @@ use node::NodeConfig;
 
 use super::service::{Replica, Slot, boot};
 use super::world::World;
-use super::{Law, Plan};
+use super::{Plan, Property};
 use crate::Random;
 use crate::hosts::{Disk, Fault, Setup, Simulation, Task};
 use crate::shared::Shared;
@@ -35,7 +35,7 @@ pub(super) struct Scenario {
     pub(super) simulation: Simulation<Slot>,
     pub(super) world: Shared<World>,
     /// The stream for the operator's decisions.
-    pub(super) chance: Random,
+    pub(super) rng: Random,
     pub(super) can_add_members: bool,
     /// The stream for clients and faults.
     background: Random,
@@ -46,11 +46,11 @@ pub(super) struct Scenario {
 impl Scenario {
     pub(super) fn start<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Self {
         let root = Random::new(plan.seed);
-        let mut chance = root.stream("operator", 0);
+        let mut rng = root.stream("operator", 0);
         let mut setup = Setup::new(plan.seed, HOSTS);
         (setup.tells, setup.fault_duration_max) = (plan.tells, Duration::from_secs(3));
         let world = Shared::new(World { watched_by: plan.watched_by, ..World::default() });
-        let config = match chance.below(3) {
+        let config = match rng.below(3) {
             0 => NodeConfig::default(),
             1 => NodeConfig::default().snapshot_every_bytes(0),
             _ => NodeConfig::default().snapshot_every_bytes(1 << 10),
@@ -60,8 +60,8 @@ impl Scenario {
         Self {
             simulation: Simulation::new(setup, disk, program),
             world,
-            fault_ticks: [0, 15, 40, 100][chance.below(4) as usize],
-            chance,
+            fault_ticks: [0, 15, 40, 100][rng.below(4) as usize],
+            rng,
             can_add_members: E::CAPABILITIES.membership_change,
             background: root.stream("background", 0),
         }
@@ -86,8 +86,8 @@ impl Scenario {
     }
 
     /// Runs for a random time of up to `millis_max` milliseconds.
-    pub(super) fn pass(&mut self, millis_max: u64) {
-        let end = self.simulation.now() + Duration::from_millis(self.chance.below(millis_max));
+    pub(super) fn run_for_up_to(&mut self, millis_max: u64) {
+        let end = self.simulation.now() + Duration::from_millis(self.rng.below(millis_max));
         while self.simulation.now() < end {
             self.tick(true);
         }
@@ -95,20 +95,20 @@ impl Scenario {
 
     /// Runs until the operator's step is done.
     pub(super) fn until(&mut self, step: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
-        self.simulation.tell(format_args!("the operator waits until {step}"));
-        let (calm_at, mut is_calm) = (self.simulation.now() + FAULTS_MAX, false);
+        self.simulation.log(format_args!("the operator waits until {step}"));
+        let (recovery_at, mut is_recovering) = (self.simulation.now() + FAULTS_MAX, false);
         while !is_done(self) {
             let now = self.simulation.now();
-            if now >= calm_at && !is_calm {
-                is_calm = true;
-                self.simulation.calm();
+            if now >= recovery_at && !is_recovering {
+                is_recovering = true;
+                self.simulation.stop_faults();
             }
-            if now >= calm_at + STEP_TIMEOUT {
+            if now >= recovery_at + STEP_TIMEOUT {
                 let what = format!("timed out waiting until {step}");
-                self.world.lock().violate(Law::Progress, what.clone());
+                self.world.lock().violate(Property::Progress, what.clone());
                 self.fail(&what);
             }
-            self.tick(!is_calm);
+            self.tick(!is_recovering);
         }
     }
 
@@ -127,7 +127,7 @@ impl Scenario {
             if attempt.take().and_then(|task| task.take()) == Some(true) {
                 return true;
             }
-            let host = scenario.chance.pick(hosts).copied();
+            let host = scenario.rng.pick(hosts).copied();
             attempt = host.map(|host| scenario.spawn(host, request.clone()));
             false
         });
@@ -135,7 +135,7 @@ impl Scenario {
 
     /// In runs with faults, sometimes cuts a machine's power during one of its next writes.
     pub(super) fn maybe_crash(&mut self, host: NodeId) {
-        if self.fault_ticks > 0 && self.chance.one_in(3) {
+        if self.fault_ticks > 0 && self.rng.one_in(3) {
             self.world.lock().count("crashes at a bootstrap");
             self.simulation.inject_at(host, Fault::Crash);
         }
@@ -159,15 +159,15 @@ impl Scenario {
         self.simulation.run_for(TICK);
         self.check_memberships();
         let violation = self.world.lock().violation.clone();
-        if let Some((law, what)) = violation {
-            self.fail(&format!("\"{law}\" is violated: {what}"));
+        if let Some((property, what)) = violation {
+            self.fail(&format!("\"{property}\" is violated: {what}"));
         }
     }
 
     /// Fails the run, with the status of each replica.
     fn fail(&self, what: &str) -> ! {
         for replica in self.simulation.nodes().into_iter().filter_map(|host| self.replica(host)) {
-            self.simulation.tell(format_args!("{:?}", replica.node.status()));
+            self.simulation.log(format_args!("{:?}", replica.node.status()));
         }
         self.simulation.fail(what)
     }
@@ -176,14 +176,16 @@ impl Scenario {
     fn check_memberships(&self) {
         let mut world = self.world.lock();
         let current = world.incarnation();
-        let Some((&stale, _)) = world.places.iter().find(|(_, place)| place.incarnation != current) else {
+        let Some((&stale, _)) =
+            world.placements.iter().find(|(_, placement)| placement.incarnation != current)
+        else {
             return;
         };
         let replicas = self.simulation.nodes().into_iter().filter_map(|host| self.replica(host));
         for replica in replicas.filter(|replica| replica.incarnation == current) {
             if replica.node.watch().borrow().membership.store(stale).is_some() {
                 let what = format!("has recorded the old log of node {stale} as a member's");
-                world.report(replica.node.id(), Err((Law::Isolation, what)));
+                world.report(replica.node.id(), Err((Property::Isolation, what)));
             }
         }
     }

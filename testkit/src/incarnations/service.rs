@@ -5,10 +5,10 @@ use std::time::Duration;
 use consensus_api::{Engine, GroupStorage, StartError};
 use node::{Host, Node, NodeConfig};
 
-use super::Law;
+use super::Property;
 use super::machine::{Machine, Values};
 use super::tool::Tool;
-use super::world::{CLUSTER, GROUP, Job, Place, World};
+use super::world::{CLUSTER, GROUP, Job, Placement, World};
 use crate::hosts::{Boot, BootError, Process};
 use crate::shared::Shared;
 
@@ -77,7 +77,7 @@ impl<E: Engine> Service<E> {
                     match self.host.remove(GROUP).await {
                         Ok(()) => {
                             let mut world = self.world.lock();
-                            world.places.remove(&id);
+                            world.placements.remove(&id);
                             world.jobs.remove(&id);
                         }
                         Err(error) => self.failed(&format!("cannot remove its log: {error}")),
@@ -93,20 +93,21 @@ impl<E: Engine> Service<E> {
     /// Starts the replica if it should be running and is not.
     fn supervise(&self) {
         let id = self.process.id();
-        let Some(place) = self.world.lock().places.get(&id).cloned() else { return };
-        let Some(replica) = self.slot.lock().clone() else { return self.start(place) };
+        let Some(placement) = self.world.lock().placements.get(&id).cloned() else { return };
+        let Some(replica) = self.slot.lock().clone() else { return self.start(placement) };
         let Some(cause) = replica.node.watch().borrow().stopped.clone() else { return };
         *self.slot.lock() = None;
-        if place.members.is_empty() && !place.given.is_empty() && cause.contains("was given a state") {
+        if placement.members.is_empty() && !placement.given.is_empty() && cause.contains("was given a state")
+        {
             let mut world = self.world.lock();
             world.count("given states refused");
-            world.places.insert(id, Place { given: Vec::new(), ..place });
+            world.placements.insert(id, Placement { given: Vec::new(), ..placement });
         } else {
             self.failed(&format!("has stopped: {cause}"));
         }
     }
 
-    fn start(&self, Place { incarnation, members, given, .. }: Place) {
+    fn start(&self, Placement { incarnation, members, given, .. }: Placement) {
         let id = self.process.id();
         let machine = Machine { node: id, incarnation, values: Values(given), world: self.world.clone() };
         let started = if members.is_empty() {
@@ -125,7 +126,7 @@ impl<E: Engine> Service<E> {
     /// Ends the process after a failure. The failure is a violation unless the disk had a fault.
     fn failed(&self, what: &str) {
         if !self.process.may_disk_fail() {
-            self.world.lock().report(self.process.id(), Err((Law::Progress, what.to_owned())));
+            self.world.lock().report(self.process.id(), Err((Property::Progress, what.to_owned())));
         }
         self.process.exit(what);
     }

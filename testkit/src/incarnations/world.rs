@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consensus_api::{GroupId, Index, NodeId, SessionId};
 
-use super::Law;
+use super::Property;
 use super::clients::Client;
 use super::history::{Checked, History};
 use crate::kernel::coverage::{Counts, hit};
@@ -17,7 +17,7 @@ pub(super) const GROUP: GroupId = GroupId(7);
 #[derive(Default)]
 pub(super) struct World {
     /// The hosts that should run a replica.
-    pub(super) places: BTreeMap<NodeId, Place>,
+    pub(super) placements: BTreeMap<NodeId, Placement>,
     /// Unfinished jobs. A host with a job starts no replica.
     pub(super) jobs: BTreeMap<NodeId, Job>,
     pub(super) backups: Vec<Backup>,
@@ -27,15 +27,15 @@ pub(super) struct World {
     /// The client that each session ID was given to.
     pub(super) owners: BTreeMap<SessionId, usize>,
     pub(super) last_command: u64,
-    pub(super) watched_by: Option<Law>,
+    pub(super) watched_by: Option<Property>,
     /// The first violation.
-    pub(super) violation: Option<(Law, String)>,
+    pub(super) violation: Option<(Property, String)>,
     pub(super) counts: Counts,
 }
 
 /// The settings with which a host starts its replica.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Place {
+pub(super) struct Placement {
     /// The incarnation that the log belongs to.
     pub(super) incarnation: usize,
     /// The initial members. Empty for a replica that waits to be added.
@@ -76,14 +76,14 @@ impl World {
 
     /// Records the result of a check on `node`.
     pub(super) fn report(&mut self, node: NodeId, checked: Checked) {
-        if let Err((law, what)) = checked {
-            self.violate(law, format!("node {node} {what}"));
+        if let Err((property, what)) = checked {
+            self.violate(property, format!("node {node} {what}"));
         }
     }
 
-    pub(super) fn violate(&mut self, law: Law, what: String) {
-        if self.watched_by.is_none_or(|only| only == law) {
-            self.violation.get_or_insert((law, what));
+    pub(super) fn violate(&mut self, property: Property, what: String) {
+        if self.watched_by.is_none_or(|only| only == property) {
+            self.violation.get_or_insert((property, what));
         }
     }
 }

@@ -56,7 +56,7 @@ impl Image {
 
     /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot covers the index.
     pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
-        let in_log = self.entries().get(&index).is_some_and(|entry| essence(entry) == expected);
+        let in_log = self.entries().get(&index).is_some_and(|entry| fingerprint(entry) == expected);
         in_log || self.outline.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
     }
 
@@ -72,6 +72,6 @@ impl Image {
 }
 
 /// Returns the checksum and the proposal sequence of an entry. Both are equal on every node once the entry is committed.
-pub(crate) fn essence(entry: &Entry) -> (u32, u64) {
+pub(crate) fn fingerprint(entry: &Entry) -> (u32, u64) {
     (entry.checksum, entry.proposal.sequence)
 }

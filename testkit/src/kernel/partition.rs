@@ -37,8 +37,8 @@ pub(crate) fn any_shape(nodes: &[NodeId], random: &mut Random) -> (&'static str,
     }
 }
 
-/// Draws a partition around `node`. If `is_complete`, the partition separates `node` and about a quarter of the other nodes from the rest.
-/// If not, the partition cuts about half of the links from and to `node`.
+/// Draws a partition around `node`. If `is_complete`, the partition separates `node` and about a quarter of the other nodes from all
+/// remaining nodes. If not, the partition cuts about half of the links from and to `node`.
 pub(crate) fn around(
     node: NodeId,
     nodes: &[NodeId],

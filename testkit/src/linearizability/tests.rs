@@ -3,55 +3,58 @@
 use super::*;
 use crate::Random;
 
-fn is_good(calls: &[Call]) -> bool {
+fn is_linearizable(calls: &[Call]) -> bool {
     check(calls).is_ok()
 }
 
 #[test]
-fn an_empty_history_and_one_without_overlaps_are_what_they_look_like() {
-    assert!(is_good(&[]));
+fn sequential_history_fails_only_on_stale_read() {
+    assert!(is_linearizable(&[]));
     let good = [
         Call::write(0, Some(1), 5),
         Call::read(2, 3, Some(5)),
         Call::write(4, Some(5), 6),
         Call::read(6, 7, Some(6)),
     ];
-    assert!(is_good(&good));
+    assert!(is_linearizable(&good));
     let stale = [Call::write(0, Some(1), 5), Call::write(2, Some(3), 6), Call::read(4, 5, Some(5))];
     assert_eq!(check(&stale), Err(NotLinearizable::BothFirst { one: Some(5), other: Some(6) }));
 }
 
 #[test]
-fn overlapping_calls_may_take_either_order_but_only_one() {
+fn overlapping_calls_need_one_consistent_order() {
     let write = Call::write(0, Some(10), 1);
-    assert!(is_good(&[write, Call::read(1, 2, None), Call::read(3, 4, Some(1))]));
+    assert!(is_linearizable(&[write, Call::read(1, 2, None), Call::read(3, 4, Some(1))]));
     assert!(
-        !is_good(&[write, Call::read(1, 2, Some(1)), Call::read(3, 4, None)]),
+        !is_linearizable(&[write, Call::read(1, 2, Some(1)), Call::read(3, 4, None)]),
         "it was seen, and then not"
     );
 }
 
 #[test]
-fn two_readers_never_see_two_writes_in_different_orders() {
+fn reads_seeing_writes_in_different_orders_fail() {
     let writes = [Call::write(0, Some(100), 1), Call::write(0, Some(100), 2)];
     let reads = [Call::read(10, 11, Some(1)), Call::read(12, 13, Some(2)), Call::read(14, 15, Some(1))];
-    assert!(!is_good(&[&writes[..], &reads[..]].concat()));
-    assert!(is_good(&[&writes[..], &reads[..2]].concat()));
+    assert!(!is_linearizable(&[&writes[..], &reads[..]].concat()));
+    assert!(is_linearizable(&[&writes[..], &reads[..2]].concat()));
 }
 
 #[test]
-fn a_write_without_an_answer_may_happen_late_or_never_but_not_early_or_twice() {
+fn write_without_response_applies_at_most_once_after_invocation() {
     let lost = Call::write(5, None, 9);
-    assert!(is_good(&[lost, Call::read(6, 7, None), Call::read(100, 101, Some(9))]));
-    assert!(is_good(&[lost, Call::read(100, 101, None)]));
-    assert!(!is_good(&[Call::read(1, 2, Some(9)), lost]), "before it was asked");
+    assert!(is_linearizable(&[lost, Call::read(6, 7, None), Call::read(100, 101, Some(9))]));
+    assert!(is_linearizable(&[lost, Call::read(100, 101, None)]));
+    assert!(!is_linearizable(&[Call::read(1, 2, Some(9)), lost]), "before it was asked");
     let other = Call::write(20, Some(21), 3);
     let reads = [Call::read(10, 11, Some(9)), Call::read(30, 31, Some(9))];
-    assert!(!is_good(&[&[lost, other][..], &reads[..]].concat()), "once before the other, and once after");
+    assert!(
+        !is_linearizable(&[&[lost, other][..], &reads[..]].concat()),
+        "once before the other, and once after"
+    );
 }
 
 #[test]
-fn a_value_that_was_never_written_is_never_seen() {
+fn unwritten_or_duplicate_value_fails() {
     let history = [Call::write(0, Some(1), 5), Call::read(2, 3, Some(6))];
     assert_eq!(check(&history), Err(NotLinearizable::FromNowhere { value: Some(6) }));
     let twice = [Call::write(0, Some(1), 5), Call::write(2, Some(3), 5)];
@@ -59,7 +62,7 @@ fn a_value_that_was_never_written_is_never_seen() {
 }
 
 /// Returns whether some order of the calls in `left` is consistent with real time and explains all reads, by brute force.
-fn by_trying(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> bool {
+fn brute_force(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> bool {
     if left.iter().all(|at| calls[*at].answered.is_none()) {
         return true;
     }
@@ -73,7 +76,7 @@ fn by_trying(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> bool 
             Action::Read(_) => continue,
         };
         let at = left.remove(place);
-        let found = by_trying(calls, left, value);
+        let found = brute_force(calls, left, value);
         left.insert(place, at);
         if found {
             return true;
@@ -83,7 +86,7 @@ fn by_trying(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> bool 
 }
 
 #[test]
-fn small_histories_get_the_verdict_of_trying_every_order() {
+fn small_histories_match_brute_force() {
     let mut random = Random::new(1);
     let (mut good, mut bad) = (0, 0);
     for _ in 0..4000 {
@@ -103,11 +106,11 @@ fn small_histories_get_the_verdict_of_trying_every_order() {
                 }
             })
             .collect();
-        let expected = by_trying(&calls, &mut (0..calls.len()).collect(), None);
-        assert_eq!(is_good(&calls), expected, "{calls:?}");
+        let expected = brute_force(&calls, &mut (0..calls.len()).collect(), None);
+        assert_eq!(is_linearizable(&calls), expected, "{calls:?}");
         if expected { good += 1 } else { bad += 1 }
     }
-    assert!(good > 300 && bad > 300, "{good} good, {bad} bad: the test shows nothing");
+    assert!(good > 300 && bad > 300, "{good} good, {bad} bad: the test is vacuous");
 }
 
 /// Returns a linearizable history of `count` calls by `clients` concurrent clients.
@@ -136,7 +139,7 @@ fn recorded(count: u64, clients: u64, random: &mut Random) -> Vec<Call> {
 }
 
 #[test]
-fn ten_thousand_calls_to_one_register_are_checked_quickly() {
+fn history_of_10_000_calls_is_checked() {
     let mut random = Random::new(2);
     for _ in 0..3 {
         let mut calls = recorded(10_000, 8, &mut random);
@@ -147,12 +150,12 @@ fn ten_thousand_calls_to_one_register_are_checked_quickly() {
         let Some(Call { action: Action::Write(old), .. }) = first else { panic!("it wrote") };
         let end = calls[last].invoked + 1000;
         calls.push(Call::read(end, end + 1, Some(old)));
-        assert!(!is_good(&calls));
+        assert!(!is_linearizable(&calls));
     }
 }
 
 #[test]
-fn a_write_at_the_very_beginning_is_seen_by_a_later_read() {
+fn write_at_time_0_must_be_seen_by_later_read() {
     let write = Call::write(0, Some(10), 7);
     assert!(check(&[write, Call::read(5, 6, None)]).is_ok());
     assert!(check(&[write, Call::read(11, 12, None)]).is_err());

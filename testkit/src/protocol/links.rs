@@ -60,7 +60,7 @@ pub fn two_timeouts() -> RangeInclusive<Duration> {
 impl<E: Engine> Cluster<E> {
     /// Returns several clusters of `count` voters, each with another seed.
     pub fn many(count: u64) -> impl Iterator<Item = Self> {
-        SEEDS.map(move |seed| Self::founded(voters(1..=count), seed))
+        SEEDS.map(move |seed| Self::with_members(voters(1..=count), seed))
     }
 
     /// Runs for `time`, and delivers packets only on `links`.

@@ -8,9 +8,9 @@
 //! The methods panic if an invariant is violated, or if a test requests something impossible.
 
 mod disk;
-pub mod laws;
 mod links;
 mod network;
+pub mod properties;
 mod requests;
 mod steps;
 
@@ -24,6 +24,8 @@ use consensus_api::{
 pub use crate::cluster::Image;
 pub use disk::EngineDisk;
 pub use links::{Links, one_timeout, two_timeouts};
+#[doc(hidden)]
+pub use properties as laws;
 
 /// A message in flight.
 #[derive(Clone, Debug)]
@@ -38,12 +40,12 @@ pub struct Packet<M> {
     pub entries: Vec<Entry>,
 }
 
-/// The former name of [`EngineDisk`].
-#[deprecated(note = "it is called `EngineDisk`")]
+#[doc(hidden)]
+#[deprecated(note = "use `EngineDisk`")]
 pub type Disk = EngineDisk;
 
-/// The former name of [`EngineMember`].
-#[deprecated(note = "it is called `EngineMember`")]
+#[doc(hidden)]
+#[deprecated(note = "use `EngineMember`")]
 pub type Member<E> = EngineMember<E>;
 
 /// One member of a [`Cluster`]: its engine, its disk, and the engine's outputs. Unlike the simulator's [`Member`](crate::simulator::Member),
@@ -139,11 +141,11 @@ pub fn voters(ids: impl IntoIterator<Item = u64>) -> Membership {
 impl<E: Engine> Cluster<E> {
     /// Creates a cluster of the voters `1..=count`, with empty logs.
     pub fn new(count: u64) -> Self {
-        Self::founded(voters(1..=count), 1)
+        Self::with_members(voters(1..=count), 1)
     }
 
     /// Creates a cluster of these members, with empty logs and default options.
-    pub fn founded(initial_members: Membership, seed: u64) -> Self {
+    pub fn with_members(initial_members: Membership, seed: u64) -> Self {
         Self::with_options(initial_members, E::Options::default(), seed)
     }
 

@@ -11,7 +11,7 @@ use super::{Cluster, Packet, timing};
 pub(super) const STEP: Duration = Duration::from_millis(20);
 
 /// Number of message rounds after which a request counts as stuck.
-const TURNS_MAX: u32 = 200;
+const ROUNDS_MAX: u32 = 200;
 
 impl<E: Engine> Cluster<E> {
     /// Delivers a packet, which need not be in flight.
@@ -60,14 +60,17 @@ impl<E: Engine> Cluster<E> {
 
     /// Runs message rounds, each after advancing the clocks by `time`, until member `id` has completed `request`.
     pub fn turn_until_completed(&mut self, id: u64, request: ProposalId, time: Duration) {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ROUNDS_MAX {
             if self.is_completed(id, request) {
                 return;
             }
             self.pass(time);
             self.turn();
         }
-        panic!("not done after {TURNS_MAX} turns: {request:?}, {:?}", self.outcomes(id, request));
+        panic!(
+            "not completed after {ROUNDS_MAX} message rounds: {request:?}, {:?}",
+            self.outcomes(id, request)
+        );
     }
 
     /// Delivers packets and completes writes until none are left. Time does not advance.

@@ -93,8 +93,8 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the outcomes that member `id` has reported for a request, in order.
     pub fn outcomes(&self, id: u64, proposal: ProposalId) -> Vec<Outcome> {
-        let said = self.member(id).proposals.iter().filter(|(named, _)| *named == proposal);
-        said.map(|(_, outcome)| *outcome).collect()
+        let outcomes = self.member(id).proposals.iter().filter(|(named, _)| *named == proposal);
+        outcomes.map(|(_, outcome)| *outcome).collect()
     }
 
     /// Returns the reason for which member `id` refused a request. Panics if the request was not refused.

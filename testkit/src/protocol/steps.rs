@@ -31,19 +31,19 @@ impl<E: Engine> Cluster<E> {
         let Some(engine) = &mut member.engine else { return };
         let before = engine.clone();
         engine.step(member.now, event, &mut member.effects);
-        let mut laws = engine.check() + E::check_step(&before, engine);
+        let mut checks = engine.check() + E::check_step(&before, engine);
         let up: Vec<&E> = self.members.values().filter_map(|member| member.engine.as_ref()).collect();
-        laws += E::check_cluster(&up);
-        self.laws += laws;
-        self.carry_out(id, before.standing().commit);
+        checks += E::check_cluster(&up);
+        self.laws += checks;
+        self.execute_effects(id, before.standing().commit);
         // No client will propose an entry that could carry the unsent commit index, so flush it now.
         if self.member(id).engine.as_ref().is_some_and(E::has_news) {
             self.step(id, Event::Lull);
-            assert!(!self.engine(id).has_news(), "after a lull the engine has no news");
+            assert!(!self.engine(id).has_news(), "the engine still has an unsent commit index after a flush");
         }
     }
 
-    fn carry_out(&mut self, id: u64, commit_before: Index) {
+    fn execute_effects(&mut self, id: u64, commit_before: Index) {
         let commit = self.engine(id).standing().commit;
         if let Some((seq, batch)) = self.member_mut(id).effects.take_batch() {
             self.check_batch(&batch, commit_before, commit);

@@ -196,9 +196,9 @@ impl Event {
 
     /// Sets [`role`](Self::role) and [`term`](Self::term) from an engine status.
     #[must_use]
-    pub fn standing(mut self, standing: EngineStatus) -> Self {
-        self.role = Some(standing.role.as_str());
-        self.term = Some(standing.generation.to_string());
+    pub fn standing(mut self, status: EngineStatus) -> Self {
+        self.role = Some(status.role.as_str());
+        self.term = Some(status.generation.to_string());
         self
     }
 }

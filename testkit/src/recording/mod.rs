@@ -46,7 +46,7 @@ pub struct Recording {
     events: VecDeque<Event>,
     events_max: usize,
     /// For each node, the last dropped event that changed its role, started it or stopped it.
-    standings: BTreeMap<u64, Event>,
+    statuses: BTreeMap<u64, Event>,
 }
 
 impl Default for Recording {
@@ -66,7 +66,7 @@ impl Recording {
             nodes: BTreeSet::new(),
             events: VecDeque::new(),
             events_max: events_max.max(1),
-            standings: BTreeMap::new(),
+            statuses: BTreeMap::new(),
         }
     }
 
@@ -88,7 +88,7 @@ impl Recording {
         {
             self.left_out += 1;
             if let (Kind::Role | Kind::Start | Kind::Stop, Some(node)) = (oldest.kind, oldest.node) {
-                self.standings.insert(node, oldest);
+                self.statuses.insert(node, oldest);
             }
         }
         self.events.push_back(event);
@@ -120,9 +120,9 @@ impl Recording {
             left_out: self.left_out,
             from: self.events.front().map(|event| event.at),
         });
-        let mut standings: Vec<&Event> = self.standings.values().collect();
-        standings.sort_by_key(|event| event.at);
-        for event in standings.into_iter().chain(&self.events) {
+        let mut statuses: Vec<&Event> = self.statuses.values().collect();
+        statuses.sort_by_key(|event| event.at);
+        for event in statuses.into_iter().chain(&self.events) {
             lines.push('\n');
             lines.push_str(&json_line(&EventLine::from(event)));
         }

@@ -10,7 +10,7 @@ fn parsed(recording: &Recording) -> Vec<Value> {
 }
 
 #[test]
-fn the_newest_events_are_kept_and_where_nodes_stood_before() {
+fn full_recording_keeps_newest_events_and_node_states() {
     let mut recording = Recording::keeping(2);
     for (at, kind) in
         [(1, Kind::Start), (2, Kind::Write), (3, Kind::Stop), (4, Kind::Write), (5, Kind::Write)]
@@ -26,7 +26,7 @@ fn the_newest_events_are_kept_and_where_nodes_stood_before() {
 }
 
 #[test]
-fn nothing_recorded_ends_the_element_that_contains_it() {
+fn page_with_script_tags_in_text_escapes_them() {
     let mut recording = Recording::default();
     recording.push(Event::new(0, Kind::Note).saying("</script><!--<script>"));
     let page = recording.page();
@@ -35,7 +35,7 @@ fn nothing_recorded_ends_the_element_that_contains_it() {
 }
 
 #[test]
-fn text_survives_whatever_is_in_it() {
+fn text_with_any_characters_round_trips() {
     let text: String = (0..=0x2100).filter_map(char::from_u32).collect();
     let mut recording = Recording::default();
     recording.entitle(text.clone(), "");

@@ -6,46 +6,46 @@ use consensus_api::{Engine, Error, Membership, NodeId, Role};
 use node::AdminRequest;
 
 use super::run::Checked;
-use super::{Happening, Simulation, position};
-use crate::cluster::Asked;
+use super::{SimEvent, Simulation, position};
+use crate::cluster::AdminRequestRecord;
 use crate::kernel::delay::Resolution;
 use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
 impl<E: Engine> Simulation<E> {
     /// Schedules the first membership change and the first leadership transfer.
-    pub(super) fn plan_admin_requests(&mut self) {
-        self.plan_admin_request(false);
-        self.plan_admin_request(true);
+    pub(super) fn schedule_admin_requests(&mut self) {
+        self.schedule_admin_request(false);
+        self.schedule_admin_request(true);
     }
 
-    fn plan_admin_request(&mut self, transfer: bool) {
+    fn schedule_admin_request(&mut self, transfer: bool) {
         let mean_ms = if transfer { self.faults.transfer_every_ms } else { self.faults.change_every_ms };
         if mean_ms > 0 {
             let wait =
-                draw_interval(&mut self.chances.operator, Duration::from_millis(mean_ms), Resolution::Micros);
-            self.queue.schedule_in(wait, Happening::Administer { transfer });
+                draw_interval(&mut self.rngs.operator, Duration::from_millis(mean_ms), Resolution::Micros);
+            self.queue.schedule_in(wait, SimEvent::AdminRequest { transfer });
         }
     }
 
     /// Sends a random admin request to a random node, and schedules the next request.
     pub(super) fn administer(&mut self, transfer: bool) -> Checked {
-        if self.is_calm() {
+        if self.is_recovering() {
             return Ok(());
         }
-        self.plan_admin_request(transfer);
+        self.schedule_admin_request(transfer);
         let count = self.members.len() as u64;
-        let at = self.chances.operator.below(count) as usize;
-        let to = self.chances.operator.one_in(2).then(|| NodeId(self.chances.operator.below(count) + 1));
+        let at = self.rngs.operator.below(count) as usize;
+        let to = self.rngs.operator.one_in(2).then(|| NodeId(self.rngs.operator.below(count) + 1));
         let Some(members) = self.members[at].engine().map(|engine| engine.membership().clone()) else {
             return Ok(());
         };
-        let admin_request = if transfer { AdminRequest::Transfer { to } } else { self.wish(&members) };
-        self.ask_admin_request(at, admin_request)
+        let admin_request = if transfer { AdminRequest::Transfer { to } } else { self.draw_change(&members) };
+        self.send_admin_request(at, admin_request)
     }
 
     /// Sends an admin request to a node, unless the node is down or paused.
-    pub(super) fn ask_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
+    pub(super) fn send_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
         let now = self.queue.now();
         let of_leader = matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
         let member = &mut self.members[at];
@@ -55,33 +55,33 @@ impl<E: Engine> Simulation<E> {
         };
         let ticket = self.admin_requests.asked.len() as u64 + 1;
         let leaving = leaving(running.replica.engine().membership(), &admin_request);
-        let generation = running.standing.generation;
+        let generation = running.status.generation;
         running.replica.administer(local, admin_request.clone(), ticket);
         let what = || format!("an operator asks node {}: {admin_request:?}", of.0);
         self.journal.log(now, Kind::Request, of.0, what);
-        let asked = Asked { of, generation, admin_request, of_leader, leaving, end: None };
+        let asked = AdminRequestRecord { of, generation, admin_request, of_leader, leaving, end: None };
         self.admin_requests.asked.insert(ticket, asked);
-        self.settle(at)
+        self.advance_replica(at)
     }
 
     /// Draws a membership change for `members`. Some of the changes are invalid, and must be rejected.
-    fn wish(&mut self, members: &Membership) -> AdminRequest {
+    fn draw_change(&mut self, members: &Membership) -> AdminRequest {
         let all: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
         let outside: Vec<NodeId> = all.iter().copied().filter(|node| !members.contains(*node)).collect();
         let inside: Vec<NodeId> = members.members().collect();
-        let chance = &mut self.chances.operator;
-        let kind = chance.below(6);
-        let (newcomer, learner) = (chance.pick(&outside).copied(), chance.pick(members.learners()).copied());
-        let (anyone, leaving) = (chance.pick(&all).copied(), chance.pick(&inside).copied());
+        let rng = &mut self.rngs.operator;
+        let kind = rng.below(6);
+        let (new_node, learner) = (rng.pick(&outside).copied(), rng.pick(members.learners()).copied());
+        let (anyone, leaving) = (rng.pick(&all).copied(), rng.pick(&inside).copied());
         let node = anyone.unwrap_or_default();
-        match (kind, newcomer, learner, leaving) {
+        match (kind, new_node, learner, leaving) {
             (0 | 1, Some(node), _, _) => AdminRequest::AddLearner { node, address: format!("node-{node}") },
             (1..=3, _, Some(node), _) => AdminRequest::Promote { node },
             (2, _, None, _) => AdminRequest::SetAddress { node, address: format!("elsewhere-{node}") },
             (3 | 4, _, _, Some(node)) => AdminRequest::Remove { node },
             _ => {
-                let voters: Vec<NodeId> = all.iter().copied().filter(|_| chance.one_in(2)).collect();
-                let learners = all.iter().copied().filter(|_| chance.one_in(4));
+                let voters: Vec<NodeId> = all.iter().copied().filter(|_| rng.one_in(2)).collect();
+                let learners = all.iter().copied().filter(|_| rng.one_in(4));
                 let membership = Membership::new(voters, [], learners).unwrap_or_default();
                 AdminRequest::Replace { membership }
             }
@@ -94,7 +94,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Records the outcome of an admin request.
-    pub(super) fn administered(&mut self, ticket: u64, result: Result<(), Error>) -> Checked {
+    pub(super) fn admin_request_ended(&mut self, ticket: u64, result: Result<(), Error>) -> Checked {
         let now = self.queue.now();
         let Some(asked) = self.admin_requests.asked.get_mut(&ticket) else { return Ok(()) };
         let mark = match (&result, &asked.admin_request) {
@@ -117,7 +117,7 @@ impl<E: Engine> Simulation<E> {
         let leaving = if result.is_ok() { std::mem::take(&mut asked.leaving) } else { Vec::new() };
         asked.end = Some(result);
         self.count(mark);
-        self.plan_retirements(ticket, leaving);
+        self.schedule_retirements(ticket, leaving);
         Ok(())
     }
 }
@@ -135,4 +135,4 @@ fn leaving(members: &Membership, admin_request: &AdminRequest) -> Vec<NodeId> {
 /// Number of spare nodes in runs with membership changes.
 pub(super) const SPARES: u64 = 2;
 /// Timeout of a membership change.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);

@@ -8,7 +8,7 @@ use consensus_api::{Engine, Error, Index, Payload};
 use node::ReadLevel;
 
 use super::run::Checked;
-use super::{Happening, KEYS, Simulation, Violation};
+use super::{KEYS, SimEvent, Simulation, Violation};
 use crate::Random;
 use crate::cluster::{History, OpId, OperationKind as Operation, OperationResult as Outcome};
 use crate::recording::{Event, Kind};
@@ -18,25 +18,25 @@ const PIPELINE: u64 = 6;
 
 impl<E: Engine> Simulation<E> {
     /// Sends a client's next request or pipeline, and schedules the request after it.
-    pub(super) fn ask(&mut self, client: u64) -> Checked {
-        if self.is_calm() && self.history.open() > 0 {
+    pub(super) fn send_request(&mut self, client: u64) -> Checked {
+        if self.is_recovering() && self.history.open() > 0 {
             let soon = self.queue.now() + Duration::from_millis(50);
-            self.at(soon, Happening::Ask { client });
+            self.schedule_at(soon, SimEvent::ClientRequest { client });
             return Ok(());
         }
-        let wait = self.chances.client.between(100, 200_000);
-        self.queue.schedule_in(Duration::from_micros(wait), Happening::Ask { client });
-        let write = !self.chances.client.one_in(3);
-        let count = if self.chances.client.one_in(4) { PIPELINE } else { 1 };
+        let wait = self.rngs.client.between(100, 200_000);
+        self.queue.schedule_in(Duration::from_micros(wait), SimEvent::ClientRequest { client });
+        let write = !self.rngs.client.one_in(3);
+        let count = if self.rngs.client.one_in(4) { PIPELINE } else { 1 };
         self.request(write, count)
     }
 
     /// Sends `count` reads or writes to a random node.
     pub(super) fn request(&mut self, write: bool, count: u64) -> Checked {
         let now = self.queue.now();
-        let at = self.chances.client.below(self.members.len() as u64) as usize;
-        let padding = self.chances.client.below(300) as usize;
-        let gives_up = self.chances.client.one_in(10).then(|| self.chances.client.between(1_000, 500_000));
+        let at = self.rngs.client.below(self.members.len() as u64) as usize;
+        let padding = self.rngs.client.below(300) as usize;
+        let gives_up = self.rngs.client.one_in(10).then(|| self.rngs.client.between(1_000, 500_000));
         let member = &mut self.members[at];
         let (local, asked) = (member.local(now), (member.id, member.incarnation));
         let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) else {
@@ -47,11 +47,12 @@ impl<E: Engine> Simulation<E> {
             let kind = if write {
                 Operation::Write
             } else {
-                draw_level(&mut self.chances.level, self.faults.read_level_one_in, &self.history)
+                draw_level(&mut self.rngs.level, self.faults.read_level_one_in, &self.history)
             };
             let op: OpId = self.history.begin(asked, now, kind);
-            self.journal
-                .record(|| Event::when(now, Kind::Request).on(asked.0).numbered(op).saying(words(op, kind)));
+            self.journal.record(|| {
+                Event::when(now, Kind::Request).on(asked.0).numbered(op).saying(describe_request(op, kind))
+            });
             if let Operation::Read { level, .. } = kind {
                 running.replica.read_at(local, level, op);
             } else {
@@ -65,9 +66,9 @@ impl<E: Engine> Simulation<E> {
         let what = if write { "writes" } else { "reads" };
         self.journal.line(now, || format!("{count} {what} are asked of node {}", asked.0));
         if let Some((op, wait)) = given_up {
-            self.at(now + Duration::from_micros(wait), Happening::GiveUp { op });
+            self.schedule_at(now + Duration::from_micros(wait), SimEvent::GiveUp { op });
         }
-        self.settle(at)
+        self.advance_replica(at)
     }
 
     /// Abandons an open request. Its outcome is unknown.
@@ -85,18 +86,18 @@ impl<E: Engine> Simulation<E> {
         let now = self.queue.now();
         self.journal.line(now, || format!("request {op} ends: {error}"));
         let asked = self.history.asked(op).unwrap_or_default();
-        self.journal.answers(now, asked, op, || error.to_string());
+        self.journal.response(now, asked, op, || error.to_string());
         if let Some(workload) = &mut self.workload {
             workload.fail(now, op);
-        } else if !self.is_calm() && self.chances.client.one_in(3) {
+        } else if !self.is_recovering() && self.rngs.client.one_in(3) {
             self.count("requests asked again");
-            self.at(now + Duration::from_millis(5), Happening::Again { write });
+            self.schedule_at(now + Duration::from_millis(5), SimEvent::Retry { write });
         }
     }
 }
 
 /// Describes a request for the recording.
-fn words(op: OpId, kind: Operation) -> String {
+fn describe_request(op: OpId, kind: Operation) -> String {
     let key = op % KEYS;
     match kind {
         Operation::Write => format!("write {op} to key {key}"),
@@ -105,17 +106,17 @@ fn words(op: OpId, kind: Operation) -> String {
 }
 
 /// Draws the level of a read. 1 in `one_in` reads is not at level `Linearizable`.
-fn draw_level(chance: &mut Random, one_in: u64, history: &History) -> Operation {
-    if !chance.one_in(one_in) {
+fn draw_level(rng: &mut Random, one_in: u64, history: &History) -> Operation {
+    if !rng.one_in(one_in) {
         return Operation::READ;
     }
-    match (chance.below(3), history.last_answered()) {
+    match (rng.below(3), history.last_answered()) {
         (0, _) => Operation::Read { level: ReadLevel::Lease, floor: 0 },
         (1, Some((index, _, before))) => {
             Operation::Read { level: ReadLevel::AtLeast(Index(index)), floor: before + 1 }
         }
         _ => {
-            let max_lag = Duration::from_millis(chance.between(10, 3_000));
+            let max_lag = Duration::from_millis(rng.between(10, 3_000));
             Operation::Read { level: ReadLevel::Stale { max_lag }, floor: 0 }
         }
     }

@@ -7,7 +7,7 @@ use consensus_api::{Engine, Membership, NodeId, StoreId, Time};
 use node::AdminRequest;
 
 use super::run::Checked;
-use super::{Happening, Simulation, position};
+use super::{SimEvent, Simulation, position};
 use crate::Random;
 use crate::cluster::DiskFault;
 
@@ -16,113 +16,119 @@ impl<E: Engine> Simulation<E> {
     /// initial members, so no disk may be lost earlier.
     pub(super) fn is_bootstrapped(&self) -> bool {
         let knows_all =
-            |member: &super::Member<E>| is_hit(member) || member.disk.outline().snapshot.is_some();
+            |member: &super::Member<E>| has_disk_fault(member) || member.disk.outline().snapshot.is_some();
         self.members.iter().filter(|member| member.is_initial()).all(knows_all)
     }
 
     /// Returns whether the member may lose its disk without the cluster losing its majority of intact disks.
     fn may_lose(&self, at: usize) -> bool {
-        let hit = self.members.iter().filter(|member| is_hit(member)).count();
+        let hit = self.members.iter().filter(|member| has_disk_fault(member)).count();
         let member = &self.members[at];
         member.running.is_some()
-            && !is_hit(member)
+            && !has_disk_fault(member)
             && (hit + 1) * 2 < self.members.len()
             && self.is_bootstrapped()
     }
 
     /// Makes one of the next operations of a disk fail.
-    pub(super) fn disk_error(&mut self, at: usize, chance: &mut Random) {
-        let usual = if chance.one_in(2) { DiskFault::Error } else { DiskFault::Full };
+    pub(super) fn disk_error(&mut self, at: usize, rng: &mut Random) {
+        let usual = if rng.one_in(2) { DiskFault::Error } else { DiskFault::Full };
         let rare = [DiskFault::FailedRead, DiskFault::ShortWrite, DiskFault::StaysFull];
-        let is_rare = chance.one_in(self.faults.rare_disk_error_one_in);
-        let fault = if is_rare { chance.pick(&rare).copied().unwrap_or(usual) } else { usual };
-        if self.members[at].disk.strike(fault, chance) {
+        let is_rare = rng.one_in(self.faults.rare_disk_error_one_in);
+        let fault = if is_rare { rng.pick(&rare).copied().unwrap_or(usual) } else { usual };
+        if self.members[at].disk.inject(fault, rng) {
             self.count(fault.name());
         }
     }
 
     /// Shuts a node down cleanly, and corrupts its disk before the restart.
-    pub(super) fn damage(&mut self, at: usize, chance: &mut Random) {
+    pub(super) fn damage(&mut self, at: usize, rng: &mut Random) {
         if !self.may_lose(at) {
             return;
         }
         let fault =
             [DiskFault::FlippedBit, DiskFault::ZeroedSector, DiskFault::RolledBack, DiskFault::RolledBack]
-                [chance.below(4) as usize];
+                [rng.below(4) as usize];
         // A failed close leaves no end marker after the last batch. Without the marker, corruption of that batch looks like a torn write.
-        self.members[at].disk.calm();
+        self.members[at].disk.cancel_faults();
         self.members[at].end();
-        if self.members[at].disk.strike(fault, chance) {
+        if self.members[at].disk.inject(fault, rng) {
             self.members[at].disk.damaged = Some(fault);
             self.count(if fault == DiskFault::RolledBack { fault.name() } else { "disks damaged" });
         }
         let how = format!("ends; on its disk: {}", fault.name());
-        self.fell(at, "orderly ends", &how, Duration::from_millis(200));
+        self.process_ended(at, "orderly ends", &how, Duration::from_millis(200));
     }
 
     /// Crashes a node, and replaces its disk by an empty disk. Peers reject the node's messages, and the node starts no election, until it is
     /// removed and added again. If the engine supports membership changes, either an operator or the node itself requests that.
-    pub(super) fn wipe(&mut self, at: usize, chance: &mut Random) {
+    pub(super) fn wipe(&mut self, at: usize, rng: &mut Random) {
         if !self.may_lose(at) {
             return;
         }
         let member = &mut self.members[at];
         (member.wiped, member.running, member.paused_until) = (true, None, Time::ZERO);
-        member.disk.wipe(chance);
+        member.disk.wipe(rng);
         self.checkers.wiped(&self.members[at], at);
         self.count(DiskFault::Wiped.name());
-        let down = Duration::from_micros(chance.below(self.faults.down_max_ms * 1000 + 1000));
-        self.fell(at, "crashes", "loses its disk; it has an empty one now", down);
+        let down = Duration::from_micros(rng.below(self.faults.down_max_ms * 1000 + 1000));
+        self.process_ended(at, "crashes", "loses its disk; it has an empty one now", down);
         let changes = E::CAPABILITIES.membership_change;
         self.members[at].disk.is_substitute = changes && down.as_micros().is_multiple_of(2);
         if changes && !self.members[at].disk.is_substitute {
             let node = self.members[at].id;
-            let wait = Duration::from_micros(chance.between(50_000, 2_000_000));
-            self.queue.schedule_in(wait, Happening::Readmit { node });
+            let wait = Duration::from_micros(rng.between(50_000, 2_000_000));
+            self.queue.schedule_in(wait, SimEvent::Readmit { node });
         }
     }
 
     /// Acts as the operator who adds a wiped node again: reads the membership on a random member, and requests the next step.
     pub(super) fn readmit(&mut self, node: NodeId) -> Checked {
-        if self.is_calm() {
+        if self.is_recovering() {
             return Ok(());
         }
-        let wait = Duration::from_micros(self.chances.operator.between(100_000, 1_000_000));
-        let at = self.chances.operator.below(self.members.len() as u64) as usize;
+        let wait = Duration::from_micros(self.rngs.operator.between(100_000, 1_000_000));
+        let at = self.rngs.operator.below(self.members.len() as u64) as usize;
         let members =
             self.members[at].engine().map(Engine::membership).filter(|_| self.members[at].id != node);
         let next = match (members, self.members[position(node)].store()) {
             (Some(members), Some(own)) => next_step(members, node, own),
-            _ => Next::Wait,
+            _ => ReadmitStep::Wait,
         };
-        if let Next::Nothing = next {
+        if let ReadmitStep::Nothing = next {
             self.count("wiped members added again");
             return Ok(());
         }
-        self.queue.schedule_in(wait, Happening::Readmit { node });
-        if let Next::Ask(admin_request) = next { self.ask_admin_request(at, admin_request) } else { Ok(()) }
+        self.queue.schedule_in(wait, SimEvent::Readmit { node });
+        if let ReadmitStep::Request(admin_request) = next {
+            self.send_admin_request(at, admin_request)
+        } else {
+            Ok(())
+        }
     }
 }
 
-fn is_hit<E: Engine>(member: &super::Member<E>) -> bool {
+fn has_disk_fault<E: Engine>(member: &super::Member<E>) -> bool {
     member.lost || member.disk.damaged.is_some() || member.wiped
 }
 
 /// The operator's next step for a node that has lost its disk.
-enum Next {
-    Ask(AdminRequest),
+enum ReadmitStep {
+    Request(AdminRequest),
     Wait,
     Nothing,
 }
 
 /// Returns the next step for `node`, whose disk now has the id `own`.
-fn next_step(members: &Membership, node: NodeId, own: StoreId) -> Next {
+fn next_step(members: &Membership, node: NodeId, own: StoreId) -> ReadmitStep {
     match members.store(node) {
-        Some(known) if known != own => Next::Ask(AdminRequest::Remove { node }),
-        _ if !members.contains(node) => Next::Ask(AdminRequest::AddLearner { node, address: String::new() }),
-        None => Next::Wait,
-        Some(_) if members.learners().contains(&node) => Next::Ask(AdminRequest::Promote { node }),
-        Some(_) => Next::Nothing,
+        Some(known) if known != own => ReadmitStep::Request(AdminRequest::Remove { node }),
+        _ if !members.contains(node) => {
+            ReadmitStep::Request(AdminRequest::AddLearner { node, address: String::new() })
+        }
+        None => ReadmitStep::Wait,
+        Some(_) if members.learners().contains(&node) => ReadmitStep::Request(AdminRequest::Promote { node }),
+        Some(_) => ReadmitStep::Nothing,
     }
 }
 

@@ -167,7 +167,7 @@ impl Faults {
     /// Draws fault rates. Each kind of fault is enabled in about 2 of 3 runs.
     pub fn draw(random: &mut Random) -> Self {
         let mut sometimes = |low, high| if random.one_in(3) { 0 } else { random.between(low, high) };
-        let gentle = Self::none();
+        let no_faults = Self::none();
         let mut faults = Self {
             network: NetworkFaults {
                 delay_min_us: 20,
@@ -176,7 +176,7 @@ impl Faults {
                 spike_max_us: 2_000_000,
                 loss_one_in: sometimes(5, 200),
                 duplicate_one_in: sometimes(5, 200),
-                ..gentle.network
+                ..no_faults.network
             },
             write_min_us: 50,
             write_max_us: 50 + sometimes(10, 20_000),
@@ -192,7 +192,7 @@ impl Faults {
             wall_skew_max_ms: sometimes(1, 5_000),
             drift_max_permille: sometimes(1, 50),
             snapshot_every_entries: sometimes(5, 200),
-            ..gentle
+            ..no_faults
         };
         faults.network.slow_one_in = sometimes(3, 20);
         faults.network.queue_frames_max = sometimes(10, 200);

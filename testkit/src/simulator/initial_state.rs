@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use consensus_api::{Engine, Time};
 
-use super::strikes::Strike;
-use super::{Happening, Ledger, Simulation};
+use super::nemesis::Fault;
+use super::{Ledger, SimEvent, Simulation};
 use crate::Random;
 
 /// Approximate duration of a bootstrap, including its snapshot.
@@ -14,25 +14,25 @@ const BOOTSTRAP_NANOS: u64 = 60_000_000;
 impl<E: Engine> Simulation<E> {
     /// Gives the initial members a state, in half of the runs that take snapshots. Some of these runs have a crash during the bootstrap.
     pub(super) fn draw_initial_state(&mut self) {
-        let mut chance = Random::new(self.plan.seed).stream("initial state", 0);
-        if self.faults.snapshot_every_entries == 0 || chance.one_in(2) {
+        let mut rng = Random::new(self.plan.seed).stream("initial state", 0);
+        if self.faults.snapshot_every_entries == 0 || rng.one_in(2) {
             return;
         }
-        let state = Ledger::initial(chance.next());
+        let state = Ledger::initial(rng.next());
         for member in self.members.iter_mut().filter(|member| member.is_initial()) {
             member.given = state.clone();
         }
         self.count("initial states given");
-        if self.faults.crash_every_ms > 0 && chance.one_in(2) {
-            self.at(Time(chance.below(BOOTSTRAP_NANOS)), Happening::Strike(Strike::EarlyCrash));
+        if self.faults.crash_every_ms > 0 && rng.one_in(2) {
+            self.schedule_at(Time(rng.below(BOOTSTRAP_NANOS)), SimEvent::Fault(Fault::EarlyCrash));
         }
     }
 
     /// Crashes an initial member for a short time.
-    pub(super) fn crash_early(&mut self, chosen: usize, chance: &mut Random) {
+    pub(super) fn crash_early(&mut self, chosen: usize, rng: &mut Random) {
         if !self.is_bootstrapped() {
             self.count("crashes during a bootstrap");
         }
-        self.crash(chosen % self.plan.nodes() as usize, Duration::from_millis(chance.below(500)));
+        self.crash(chosen % self.plan.nodes() as usize, Duration::from_millis(rng.below(500)));
     }
 }

@@ -7,13 +7,19 @@ use crate::recording::{Event, Kind};
 
 impl Journal {
     /// Logs the changes of a node's role, generation, leader and commit index.
-    pub(super) fn moved(&mut self, now: Time, node: NodeId, before: EngineStatus, after: EngineStatus) {
+    pub(super) fn status_changed(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        before: EngineStatus,
+        after: EngineStatus,
+    ) {
         let (role, generation, last) = (after.role.as_str(), after.generation, after.last);
         if before.role != after.role || before.generation != after.generation {
             self.line(now, || format!("node {node} is {role} at {generation}, its log ends at {last}"));
         }
         if (before.role, before.generation, before.leader) != (after.role, after.generation, after.leader) {
-            self.record_standing(now, node, after);
+            self.record_status(now, node, after);
         }
         if before.commit != after.commit {
             let (from, to) = (before.commit.next(), after.commit);
@@ -23,17 +29,17 @@ impl Journal {
     }
 
     /// Records a node's role, generation, leader and last index.
-    pub(super) fn record_standing(&mut self, now: Time, node: NodeId, standing: EngineStatus) {
+    pub(super) fn record_status(&mut self, now: Time, node: NodeId, status: EngineStatus) {
         self.record(|| {
             let leader =
-                standing.leader.map_or("no leader known".to_owned(), |it| format!("leader: node {it}"));
-            let text = format!("{leader}; its log ends at {}", standing.last);
-            Event::when(now, Kind::Role).on(node).standing(standing).saying(text)
+                status.leader.map_or("no leader known".to_owned(), |it| format!("leader: node {it}"));
+            let text = format!("{leader}; its log ends at {}", status.last);
+            Event::when(now, Kind::Role).on(node).standing(status).saying(text)
         });
     }
 
     /// Records the response to a request.
-    pub(super) fn answers(&mut self, now: Time, node: NodeId, op: u64, what: impl FnOnce() -> String) {
+    pub(super) fn response(&mut self, now: Time, node: NodeId, op: u64, what: impl FnOnce() -> String) {
         self.record(|| Event::when(now, Kind::Answer).on(node).numbered(op).saying(what()));
     }
 
@@ -45,7 +51,7 @@ impl Journal {
     /// Records that a node submits `batch` to its log.
     pub(super) fn writes(&mut self, now: Time, node: NodeId, seq: WriteSeq, batch: &Batch) {
         self.record(|| {
-            let (mut event, mut words) = (Event::when(now, Kind::Write).on(node).numbered(seq.0), Vec::new());
+            let (mut event, mut parts) = (Event::when(now, Kind::Write).on(node).numbered(seq.0), Vec::new());
             for op in batch.ops() {
                 match op {
                     Op::Put(entry) => {
@@ -55,16 +61,16 @@ impl Journal {
                         event = event.about(first, last);
                         event.term = Some(entry.generation.to_string());
                     }
-                    Op::HardState(_) => words.push("votes and promises".to_owned()),
-                    Op::TruncateFrom(from) => words.push(format!("removes all from entry {from} on")),
-                    Op::Compact { upto, .. } => words.push(format!("compacts the log up to entry {upto}")),
+                    Op::HardState(_) => parts.push("votes and promises".to_owned()),
+                    Op::TruncateFrom(from) => parts.push(format!("removes all from entry {from} on")),
+                    Op::Compact { upto, .. } => parts.push(format!("compacts the log up to entry {upto}")),
                     Op::SnapshotMark(mark) => {
-                        words.push(format!("a snapshot covers all up to entry {}", mark.index));
+                        parts.push(format!("a snapshot covers all up to entry {}", mark.index));
                     }
                     Op::Watermark(_) => {}
                 }
             }
-            event.saying(words.join("; "))
+            event.saying(parts.join("; "))
         });
     }
 }

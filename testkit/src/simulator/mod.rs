@@ -16,12 +16,12 @@ mod faults;
 mod frames;
 mod initial_state;
 mod journal;
+mod nemesis;
 mod nodes;
 mod retirements;
 mod run;
 mod sessions;
 mod shrink;
-mod strikes;
 mod workload;
 
 use std::collections::BTreeMap;
@@ -32,8 +32,8 @@ use consensus_api::{Engine, Index, Membership, NodeId, SnapshotMark, Time};
 use node::{ChunkRead, ChunkWrite, Load, NodeConfig, SnapshotSource};
 
 pub use crate::cluster::{
-    AdminRequests, Asked, Disk, DiskFault, History, Image, KEYS, Ledger, Medium, Member, Numbered,
-    NumberedRequest, Operation, OperationKind, OperationResult, Violation,
+    AdminRequestRecord, AdminRequests, Disk, DiskFault, History, Image, KEYS, Ledger, Medium, Member,
+    Operation, OperationKind, OperationResult, SessionRequest, SessionRequests, Violation,
 };
 pub use crate::kernel::network::{Network, NetworkCounts};
 pub use coverage::absent;
@@ -41,6 +41,10 @@ pub use faults::{Faults, KINDS as FAULT_KINDS, NetworkFaults};
 pub use run::{Run, run};
 pub use shrink::{Shrunk, shrink};
 pub use workload::{RunningNode, Turn, Workload};
+
+// Released names.
+#[doc(hidden)]
+pub use self::{AdminRequestRecord as Asked, SessionRequest as NumberedRequest, SessionRequests as Numbered};
 
 use crate::Random;
 use crate::checkers::Checkers;
@@ -102,19 +106,19 @@ pub struct Report {
 pub struct Simulation<E: Engine> {
     plan: Plan,
     faults: Faults,
-    queue: EventQueue<Happening>,
+    queue: EventQueue<SimEvent>,
     schedule: FaultSchedule,
     disk_latency: DiskLatency,
     members: Vec<Member<E>>,
     network: Network,
     history: History,
-    numbered: Numbered,
+    sessions: SessionRequests,
     admin_requests: AdminRequests,
     workload: Option<Box<dyn Workload>>,
     checkers: Checkers<E>,
     /// The highest commit index that any node has reached.
     committed: Index,
-    chances: Chances,
+    rngs: RandomStreams,
     journal: Journal,
     /// The node that handles the current event. A violation is recorded on this node.
     current_node: Option<NodeId>,
@@ -123,7 +127,7 @@ pub struct Simulation<E: Engine> {
 
 /// One random stream per concern, so that a draw for one concern does not affect the others.
 #[derive(Debug)]
-struct Chances {
+struct RandomStreams {
     disk: Random,
     apply: Random,
     crash: Random,
@@ -133,10 +137,10 @@ struct Chances {
     level: Random,
     operator: Random,
     retirement: Random,
-    news: Random,
+    flush: Random,
 }
 
-impl Chances {
+impl RandomStreams {
     /// Derives all streams from the run's seed. Regression seeds depend on the names of the streams.
     fn new(root: &Random) -> Self {
         Self {
@@ -149,32 +153,32 @@ impl Chances {
             level: root.stream("level", 0),
             operator: root.stream("operator", 0),
             retirement: root.stream("retirement", 0),
-            news: root.stream("news", 0),
+            flush: root.stream("news", 0),
         }
     }
 }
 
 /// An event in the queue.
 #[derive(Debug)]
-enum Happening {
+enum SimEvent {
     Frame(Packet),
     Reconnect { a: NodeId, b: NodeId },
-    To { node: NodeId, incarnation: u64, what: Own },
-    Ask { client: u64 },
-    AskInSession { client: u64 },
-    AskFor { ticket: u64 },
+    Node { node: NodeId, incarnation: u64, what: NodeEvent },
+    ClientRequest { client: u64 },
+    SessionRequest { client: u64 },
+    SessionRetry { ticket: u64 },
     Turn { is_closing: bool },
-    Administer { transfer: bool },
+    AdminRequest { transfer: bool },
     Readmit { node: NodeId },
     Retire { node: NodeId, ticket: u64 },
-    Again { write: bool },
+    Retry { write: bool },
     GiveUp { op: u64 },
     Restart { node: NodeId },
     Heal,
-    Strike(strikes::Strike),
+    Fault(nemesis::Fault),
 }
 
-impl From<Packet> for Happening {
+impl From<Packet> for SimEvent {
     fn from(packet: Packet) -> Self {
         Self::Frame(packet)
     }
@@ -182,9 +186,9 @@ impl From<Packet> for Happening {
 
 /// An event for one incarnation of a node. It is dropped if the node has restarted.
 #[derive(Debug)]
-enum Own {
+enum NodeEvent {
     Wake,
-    Lull,
+    Flush,
     Written,
     Apply,
     Load(Load),
@@ -201,7 +205,7 @@ impl<E: Engine> Simulation<E> {
         plan: &Plan,
         disks: &mut dyn FnMut(NodeId, u64) -> Disk,
         engine: &mut dyn FnMut(NodeId) -> E::Options,
-        watch: crate::checkers::Watch,
+        watch: crate::checkers::Enabled,
     ) -> Self {
         let random = Random::new(plan.seed);
         let mut setup = random.stream("setup", 0);
@@ -230,12 +234,12 @@ impl<E: Engine> Simulation<E> {
             members: members.collect(),
             network,
             history: History::default(),
-            numbered: Numbered::default(),
+            sessions: SessionRequests::default(),
             admin_requests: AdminRequests::default(),
             workload: None,
             checkers: Checkers::new(initial_members.clone(), ids.len(), watch),
             committed: Index::ZERO,
-            chances: Chances::new(&random),
+            rngs: RandomStreams::new(&random),
             journal: Journal::default(),
             report: Report::default(),
             plan: *plan,
@@ -246,16 +250,16 @@ impl<E: Engine> Simulation<E> {
             current_node: None,
         };
         for node in ids {
-            simulation.at(Time::ZERO, Happening::Restart { node });
+            simulation.schedule_at(Time::ZERO, SimEvent::Restart { node });
         }
         for client in 0..CLIENTS {
-            simulation.at(Time(1_000_000 * (client + 1)), Happening::Ask { client });
+            simulation.schedule_at(Time(1_000_000 * (client + 1)), SimEvent::ClientRequest { client });
         }
         for client in 0..faults.session_clients {
-            simulation.at(Time(1_500_000 * (client + 1)), Happening::AskInSession { client });
+            simulation.schedule_at(Time(1_500_000 * (client + 1)), SimEvent::SessionRequest { client });
         }
-        simulation.plan_strikes();
-        simulation.plan_admin_requests();
+        simulation.schedule_faults();
+        simulation.schedule_admin_requests();
         simulation
     }
 
@@ -265,12 +269,12 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Returns whether the recovery phase has begun.
-    const fn is_calm(&self) -> bool {
+    const fn is_recovering(&self) -> bool {
         self.schedule.stopped_at().is_some()
     }
 
-    fn at(&mut self, time: Time, happening: Happening) {
-        self.queue.schedule_at(time.since(Time::ZERO), happening);
+    fn schedule_at(&mut self, time: Time, event: SimEvent) {
+        self.queue.schedule_at(time.since(Time::ZERO), event);
     }
 
     fn count(&mut self, what: &'static str) {
@@ -296,7 +300,7 @@ fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
         .keep_bytes(either(0, 4 << 10) as u64)
         .keep_bytes_max(faults.keep_bytes_max)
         .request_timeout(Duration::from_millis(either(2_500, 5_000) as u64))
-        .membership_timeout(admin_requests::PATIENCE)
+        .membership_timeout(admin_requests::MEMBERSHIP_TIMEOUT)
         .inflight_frame_bytes_max(either(512, 1 << 20))
 }
 

@@ -6,16 +6,16 @@ use consensus_api::{Engine, EngineStatus, Failure, Index, NodeId, Op, Role, Stor
 use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply};
 
 use super::run::Checked;
-use super::{Happening, Own, Simulation, Violation, position};
-use crate::cluster::{IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, essence, parts};
+use super::{NodeEvent, SimEvent, Simulation, Violation, position};
+use crate::cluster::{IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, fingerprint, parts};
 use crate::kernel::coverage::hit;
 use crate::recording::{Event, Kind};
 
 /// Interval at which a log retries a write while its disk is full.
-const FULL_FOR: Duration = Duration::from_millis(50);
+const FULL_DISK_RETRY: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Simulation<E> {
-    pub(super) fn own(&mut self, node: NodeId, incarnation: u64, what: Own) -> Checked {
+    pub(super) fn handle_node_event(&mut self, node: NodeId, incarnation: u64, what: NodeEvent) -> Checked {
         let (now, at) = (self.queue.now(), position(node));
         let member = &mut self.members[at];
         if member.incarnation != incarnation {
@@ -24,24 +24,26 @@ impl<E: Engine> Simulation<E> {
         let local = member.local(now);
         let Some(running) = &mut member.running else { return Ok(()) };
         match what {
-            Own::Wake => running.wake_at = Time::MAX,
-            Own::Lull => {}
-            Own::Written => match member.disk.finish() {
+            NodeEvent::Wake => running.wake_at = Time::MAX,
+            NodeEvent::Flush => {}
+            NodeEvent::Written => match member.disk.finish() {
                 Ok(Some(seq)) => {
                     self.journal.record(|| Event::when(now, Kind::Durable).on(node).numbered(seq.0));
                     running.replica.durable(local, seq);
                     self.checkers.written(&self.members, at)?;
                 }
                 // The disk is full: the log retries a little later.
-                Ok(None) if member.disk.under_way() > 0 => self.to(at, FULL_FOR, Own::Written),
+                Ok(None) if member.disk.in_flight() > 0 => {
+                    self.schedule_for_node(at, FULL_DISK_RETRY, NodeEvent::Written);
+                }
                 Ok(None) => {}
                 Err(error) => {
                     self.disk_failed(at, &error);
                     return Ok(());
                 }
             },
-            Own::Apply => return self.apply(at),
-            Own::Load(load) => {
+            NodeEvent::Apply => return self.apply(at),
+            NodeEvent::Load(load) => {
                 let entries = match member.disk.read(load.range.clone(), load.bytes_max) {
                     Ok(entries) => entries,
                     Err(error) => {
@@ -56,7 +58,7 @@ impl<E: Engine> Simulation<E> {
                     "entries reloaded for a peer"
                 });
             }
-            Own::ReadChunk(ChunkRead { to, index, offset }) => {
+            NodeEvent::ReadChunk(ChunkRead { to, index, offset }) => {
                 let found =
                     member.disk.snapshot().filter(|(mark, _)| index.is_none_or(|it| it == mark.index));
                 let chunk = found.map(|(mark, bytes)| {
@@ -66,8 +68,8 @@ impl<E: Engine> Simulation<E> {
                 });
                 running.replica.chunk_read(local, to, chunk.ok_or_else(|| "there is a newer one".to_owned()));
             }
-            Own::WriteChunk(write) => return self.write_chunk(at, write),
-            Own::SnapshotKept { mark, bytes } => {
+            NodeEvent::WriteChunk(write) => return self.write_chunk(at, write),
+            NodeEvent::SnapshotKept { mark, bytes } => {
                 if let Err(error) = member.disk.keep(mark.clone(), bytes) {
                     self.disk_failed(at, &error);
                     return Ok(());
@@ -77,7 +79,7 @@ impl<E: Engine> Simulation<E> {
                 self.count("snapshots taken");
             }
         }
-        self.settle(at)
+        self.advance_replica(at)
     }
 
     /// Stops a node whose disk has returned an error.
@@ -120,7 +122,7 @@ impl<E: Engine> Simulation<E> {
             running.receiving.insert(from, (mark, held));
             running.replica.chunk_written(from, index, held_bytes);
         }
-        self.settle(at)
+        self.advance_replica(at)
     }
 
     /// Executes the next item in the node's apply queue.
@@ -146,15 +148,15 @@ impl<E: Engine> Simulation<E> {
                 let index = entry.index.0;
                 self.journal.record(|| Event::when(now, Kind::Apply).on(member.id).about(index, index));
                 self.checkers.applied(&self.members, at, &entry, digest)?;
-                if !self.members[at].holds(entry.index, essence(&entry)) {
+                if !self.members[at].holds(entry.index, fingerprint(&entry)) {
                     self.count("entries applied ahead of the disk");
                 }
                 self.apply_workload(at, &entry);
                 for (op, answer) in answers {
-                    self.checkers.acknowledged(&self.members, Index(answer.0), essence(&entry))?;
+                    self.checkers.acknowledged(&self.members, Index(answer.0), fingerprint(&entry))?;
                     self.history.end(op, now, Outcome::Wrote(answer));
                     self.journal
-                        .answers(now, self.members[at].id, op, || format!("written, as entry {}", answer.0));
+                        .response(now, self.members[at].id, op, || format!("written, as entry {}", answer.0));
                     self.count("writes answered");
                     self.answer_workload(op);
                 }
@@ -184,13 +186,13 @@ impl<E: Engine> Simulation<E> {
             }
             Some(ApplyWork::Snapshot) => {
                 let (mark, bytes) = self.snapshot(at)?;
-                let wait = Duration::from_micros(self.chances.apply.between(100, 50_000));
-                self.to(at, wait, Own::SnapshotKept { mark, bytes });
+                let wait = Duration::from_micros(self.rngs.apply.between(100, 50_000));
+                self.schedule_for_node(at, wait, NodeEvent::SnapshotKept { mark, bytes });
             }
             Some(ApplyWork::Bootstrapped(members)) => running.applier.bootstrapped(members),
             Some(ApplyWork::Entry { .. }) | None => {}
         }
-        self.settle(at)
+        self.advance_replica(at)
     }
 
     /// Handles a failure of the state machine. The failure is a violation, unless the cluster agreed on a later version while the node was not a
@@ -200,8 +202,8 @@ impl<E: Engine> Simulation<E> {
             return Err(Violation { property, what });
         }
         self.members[at].end();
-        let down = Duration::from_micros(self.chances.crash.below(1_000_000));
-        self.fell(at, "nodes too old for their cluster", &format!("stops: {what}"), down);
+        let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
+        self.process_ended(at, "nodes too old for their cluster", &format!("stops: {what}"), down);
         Ok(())
     }
 
@@ -215,29 +217,30 @@ impl<E: Engine> Simulation<E> {
         for &op in &ops {
             let value = ledger.latest.get(&(op % KEYS)).copied();
             let mark = self.history.read_answered(op, now, seen, value, alone);
-            self.journal.answers(now, node, op, || format!("read {value:?}, after {seen} commands"));
+            self.journal.response(now, node, op, || format!("read {value:?}, after {seen} commands"));
             hit(&mut self.report.counts, mark);
         }
         ops.into_iter().for_each(|op| self.answer_workload(op));
     }
 
     /// Advances a replica, runs the checkers, and executes the replica's outputs.
-    pub(super) fn settle(&mut self, at: usize) -> Checked {
+    pub(super) fn advance_replica(&mut self, at: usize) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let (id, local, wall) = (member.id, member.local(now), member.wall(now));
         let Some(running) = &mut member.running else { return Ok(()) };
-        running.replica.defer_commit_notice(self.chances.news.one_in(2));
+        running.replica.defer_commit_notice(self.rngs.flush.one_in(2));
         running.replica.advance(local, wall);
-        let news = running.replica.has_news();
+        let flush = running.replica.has_news();
         if let Some(cause) = running.replica.stopped() {
             return Err(Violation { property: "no node stops", what: format!("node {id}: {cause}") });
         }
         let out = std::mem::take(running.replica.outputs());
-        let (deadline, standing) = (running.replica.deadline(), running.replica.standing());
-        let before = std::mem::replace(&mut running.standing, standing);
-        let hears = |it: &Running<E>| it.replica.refused_stores().iter().any(|refusal| refusal.node == id);
-        if member.wiped && !member.refused && hears(running) {
+        let (deadline, status) = (running.replica.deadline(), running.replica.standing());
+        let before = std::mem::replace(&mut running.status, status);
+        let is_rejected =
+            |it: &Running<E>| it.replica.refused_stores().iter().any(|refusal| refusal.node == id);
+        if member.wiped && !member.refused && is_rejected(running) {
             member.refused = true;
             hit(&mut self.report.counts, "wiped disks refused");
         }
@@ -245,25 +248,25 @@ impl<E: Engine> Simulation<E> {
             member.disk.votes_again = true;
             self.count("members back out of quarantine");
         }
-        self.note_standing(at, before, standing);
+        self.observe_status(at, before, status);
         self.checkers.stepped(now, &self.members, at, before, &mut self.report.checks)?;
-        let odds = if self.is_calm() { 0 } else { self.faults.crash_in_step_one_in };
-        if self.chances.step.one_in(odds) && self.schedule.admit() {
+        let odds = if self.is_recovering() { 0 } else { self.faults.crash_in_step_one_in };
+        if self.rngs.step.one_in(odds) && self.schedule.admit() {
             return self.crash_in_step(at, out);
         }
-        self.carry_out(at, out)?;
-        self.wake_by(at, deadline);
-        if news {
+        self.execute_outputs(at, out)?;
+        self.schedule_wake(at, deadline);
+        if flush {
             self.count("news put off");
-            let wait = Duration::from_micros(self.chances.news.between(1, 1_000));
-            self.to(at, wait, Own::Lull);
+            let wait = Duration::from_micros(self.rngs.flush.between(1, 1_000));
+            self.schedule_for_node(at, wait, NodeEvent::Flush);
         }
         Ok(())
     }
 
-    fn note_standing(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
+    fn observe_status(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
         let node = self.members[at].id;
-        self.journal.moved(self.queue.now(), node, before, after);
+        self.journal.status_changed(self.queue.now(), node, before, after);
         self.committed = self.committed.max(after.commit);
         match (before.role, after.role) {
             (Role::Leader, Role::Leader) => {}
@@ -276,25 +279,25 @@ impl<E: Engine> Simulation<E> {
     /// Crashes a node while it executes the outputs of a step. The order of outputs is unspecified, so any subset of them may have been executed.
     fn crash_in_step(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
         self.count("crashes in a step");
-        let chance = &mut self.chances.step;
-        out.frames.truncate(chance.below(out.frames.len() as u64 + 1) as usize);
-        if chance.one_in(2) {
+        let rng = &mut self.rngs.step;
+        out.frames.truncate(rng.below(out.frames.len() as u64 + 1) as usize);
+        if rng.one_in(2) {
             out.write = None;
         }
-        if chance.one_in(2) {
+        if rng.one_in(2) {
             out.failed.clear();
             out.failed_reads.clear();
         }
-        let (apply, reads) = (chance.one_in(2), chance.one_in(2));
+        let (apply, reads) = (rng.one_in(2), rng.one_in(2));
         out.apply.retain(|_| apply);
         out.reads.retain(|_| reads);
-        let down = Duration::from_micros(chance.below(self.faults.down_max_ms * 1000));
-        self.carry_out(at, out)?;
+        let down = Duration::from_micros(rng.below(self.faults.down_max_ms * 1000));
+        self.execute_outputs(at, out)?;
         self.crash(at, down);
         Ok(())
     }
 
-    fn carry_out(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
+    fn execute_outputs(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
         let now = self.queue.now();
         // Clients with a session retry anyway.
         for (op, error) in out.failed.drain(..).filter(|(op, _)| op & IN_SESSION == 0) {
@@ -304,7 +307,7 @@ impl<E: Engine> Simulation<E> {
             self.failed(op, &error, false);
         }
         if let Some((seq, batch)) = out.write.take() {
-            let wait = self.write_time();
+            let wait = self.disk_latency();
             let held = self.members[at].disk.outline();
             let overwrites = |op: &Op| match op {
                 Op::TruncateFrom(from) => *from <= held.last(),
@@ -317,10 +320,10 @@ impl<E: Engine> Simulation<E> {
             self.journal.writes(now, self.members[at].id, seq, &batch);
             match self.members[at].disk.begin(seq, batch) {
                 Ok(true) => {
-                    if self.members[at].disk.under_way() > 1 {
+                    if self.members[at].disk.in_flight() > 1 {
                         self.count("writes behind others");
                     }
-                    self.to(at, wait, Own::Written);
+                    self.schedule_for_node(at, wait, NodeEvent::Written);
                 }
                 Ok(false) => {}
                 Err(error) => {
@@ -333,51 +336,51 @@ impl<E: Engine> Simulation<E> {
         let soon = Duration::from_micros(300);
         for action in out.actions.drain(..) {
             match action {
-                Action::AnswerAdmin(ticket, result) => self.administered(ticket, result)?,
+                Action::AnswerAdmin(ticket, result) => self.admin_request_ended(ticket, result)?,
                 Action::Load(load) => {
-                    let wait = self.write_time();
-                    self.to(at, wait, Own::Load(load));
+                    let wait = self.disk_latency();
+                    self.schedule_for_node(at, wait, NodeEvent::Load(load));
                 }
-                Action::ReadChunk(read) => self.to(at, soon, Own::ReadChunk(read)),
-                Action::WriteChunk(write) => self.to(at, soon, Own::WriteChunk(write)),
+                Action::ReadChunk(read) => self.schedule_for_node(at, soon, NodeEvent::ReadChunk(read)),
+                Action::WriteChunk(write) => self.schedule_for_node(at, soon, NodeEvent::WriteChunk(write)),
                 Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
             }
         }
-        self.hand_over(at, out.apply, out.reads);
+        self.enqueue_work(at, out.apply, out.reads);
         Ok(())
     }
 
-    fn hand_over(&mut self, at: usize, apply: Vec<ApplyWork<OpId>>, reads: Vec<OpId>) {
+    fn enqueue_work(&mut self, at: usize, apply: Vec<ApplyWork<OpId>>, reads: Vec<OpId>) {
         for work in apply {
             if let Some(running) = &mut self.members[at].running {
                 running.apply.push_back(work);
             }
-            let slow = if self.chances.apply.one_in(50) { 100_000 } else { 50 };
-            let wait = Duration::from_micros(self.chances.apply.between(1, slow));
-            self.to(at, wait, Own::Apply);
+            let slow = if self.rngs.apply.one_in(50) { 100_000 } else { 50 };
+            let wait = Duration::from_micros(self.rngs.apply.between(1, slow));
+            self.schedule_for_node(at, wait, NodeEvent::Apply);
         }
         self.read(at, reads);
     }
 
     /// Schedules a wake-up for the time at which the node's own clock reaches `deadline`, unless an earlier wake-up is scheduled.
-    fn wake_by(&mut self, at: usize, deadline: Time) {
+    fn schedule_wake(&mut self, at: usize, deadline: Time) {
         let member = &mut self.members[at];
         let wake = member.global(deadline);
         let Some(running) = &mut member.running else { return };
         if wake < running.wake_at {
             running.wake_at = wake;
             let wait = wake.since(self.queue.now()).max(Duration::from_micros(1));
-            self.to(at, wait, Own::Wake);
+            self.schedule_for_node(at, wait, NodeEvent::Wake);
         }
     }
 
-    fn to(&mut self, at: usize, wait: Duration, what: Own) {
+    fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
-        self.queue.schedule_in(wait, Happening::To { node, incarnation, what });
+        self.queue.schedule_in(wait, SimEvent::Node { node, incarnation, what });
     }
 
-    fn write_time(&mut self) -> Duration {
-        self.disk_latency.draw(&mut self.chances.disk)
+    fn disk_latency(&mut self) -> Duration {
+        self.disk_latency.draw(&mut self.rngs.disk)
     }
 }
 

@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Role, Time};
 
-use super::{Happening, Simulation, position};
+use super::{SimEvent, Simulation, position};
 
 impl<E: Engine> Simulation<E> {
     /// Schedules the shutdown of some of the members that an acknowledged change has removed, immediately or a little later.
-    pub(super) fn plan_retirements(&mut self, ticket: u64, leaving: Vec<NodeId>) {
+    pub(super) fn schedule_retirements(&mut self, ticket: u64, leaving: Vec<NodeId>) {
         for node in leaving {
-            let chance = &mut self.chances.retirement;
-            let wait =
-                if chance.one_in(2) { Duration::ZERO } else { Duration::from_micros(chance.below(500_000)) };
-            if chance.one_in(self.faults.retire_one_in) {
-                self.queue.schedule_in(wait, Happening::Retire { node, ticket });
+            let rng = &mut self.rngs.retirement;
+            let wait = if rng.one_in(2) { Duration::ZERO } else { Duration::from_micros(rng.below(500_000)) };
+            if rng.one_in(self.faults.retire_one_in) {
+                self.queue.schedule_in(wait, SimEvent::Retire { node, ticket });
             }
         }
     }
@@ -23,8 +22,8 @@ impl<E: Engine> Simulation<E> {
     /// still needs the node.
     pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
         let at = position(node);
-        let wanted = self.admin_requests.may_bring_back(node, ticket) || self.is_member_again(node);
-        if self.is_calm()
+        let wanted = self.admin_requests.may_add_again(node, ticket) || self.is_member_again(node);
+        if self.is_recovering()
             || self.members[at].lost
             || wanted
             || !self.is_bootstrapped()
@@ -34,18 +33,18 @@ impl<E: Engine> Simulation<E> {
         }
         let member = &mut self.members[at];
         (member.lost, member.running, member.paused_until) = (true, None, Time::ZERO);
-        member.disk.wipe(&mut self.chances.retirement);
+        member.disk.wipe(&mut self.rngs.retirement);
         self.checkers.wiped(&self.members[at], at);
         let how = "was removed, and is switched off for good";
-        self.fell(at, "removed members switched off", how, Duration::ZERO);
+        self.process_ended(at, "removed members switched off", how, Duration::ZERO);
     }
 
     /// Returns whether the membership of the newest leader contains `node`.
     fn is_member_again(&self, node: NodeId) -> bool {
         let leading = self.members.iter().filter_map(|member| {
             let engine = member.engine()?;
-            let standing = engine.standing();
-            (standing.role == Role::Leader).then_some((standing.generation, engine.membership()))
+            let status = engine.standing();
+            (status.role == Role::Leader).then_some((status.generation, engine.membership()))
         });
         let newest = leading.max_by_key(|(generation, _)| *generation);
         newest.is_some_and(|(_, members)| members.clone().without_outgoing().contains(node))

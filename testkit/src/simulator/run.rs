@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Role, Time};
 
-use super::{Happening, Plan, Report, Simulation, Violation, Workload, mix, position};
-use crate::checkers::Watch;
+use super::{Plan, Report, SimEvent, Simulation, Violation, Workload, mix, position};
+use crate::checkers::Enabled;
 use crate::cluster::{Disk, Medium};
 use crate::kernel::journal::Journal;
 use crate::recording::{Kind, Recording};
@@ -18,11 +18,11 @@ type Failed = Box<(Violation, Report)>;
 
 /// Simulated time in which all requests must get responses and all replicas must converge, once faults have stopped. It covers request
 /// timeouts, 2 elections and a snapshot transfer.
-const CALM_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which clients keep sending requests in the recovery phase.
-const CALM_ASKS: Duration = Duration::from_secs(6);
+const RECOVERY_REQUEST_TIME: Duration = Duration::from_secs(6);
 /// Maximum number of events in the recovery phase. It detects a livelock.
-const CALM_STEPS_MAX: u64 = 2_000_000;
+const RECOVERY_STEPS_MAX: u64 = 2_000_000;
 /// Time in which a leader must be elected once faults have stopped, in multiples of the longest election timeout.
 const LEADER_TIMEOUTS: u32 = 10;
 /// Number of log lines that a run keeps.
@@ -33,13 +33,13 @@ const JOURNAL_LINES_MAX: usize = 200;
 /// ```no_run
 /// # use quorate_testkit::simulator::{Medium, Plan, Run};
 /// # fn of<E: consensus_api::Engine, M: Medium>(plan: Plan, medium: impl Fn(u64) -> M + 'static) {
-/// let ran = Run::of(plan).on(move |_, seed| medium(seed)).telling().go::<E>();
+/// let ran = Run::of(plan).on(move |_, seed| medium(seed)).logging().go::<E>();
 /// # }
 /// ```
 pub struct Run {
     plan: Plan,
     disks: Box<dyn FnMut(NodeId, u64) -> Disk>,
-    watch: Watch,
+    watch: Enabled,
     workload: Option<Box<dyn Workload>>,
     lines_max: usize,
     /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging) was called.
@@ -52,7 +52,7 @@ impl Run {
     /// Prepares a run of `plan` on model disks.
     pub fn of(plan: Plan) -> Self {
         let disks = Box::new(|_, _| Disk::default());
-        let (watch, workload) = (Watch::default(), None);
+        let (watch, workload) = (Enabled::default(), None);
         Self { plan, disks, watch, workload, lines_max: 0, told: Vec::new(), recorded: None }
     }
 
@@ -73,13 +73,13 @@ impl Run {
     /// Enables only the checker with this name, one of [`CHECKERS`](crate::checkers::CHECKERS).
     #[must_use]
     pub const fn watched_by(mut self, checker: &'static str) -> Self {
-        self.watch = Watch::only(checker);
+        self.watch = Enabled::only(checker);
         self
     }
 
     /// Keeps the last lines of the run's log in [`told`](Self::told).
     #[must_use]
-    pub const fn telling(mut self) -> Self {
+    pub const fn logging(mut self) -> Self {
         self.lines_max = JOURNAL_LINES_MAX;
         self
     }
@@ -117,7 +117,7 @@ impl Run {
             None => simulation.draw_initial_state(),
         }
         // Engines assert their invariants, so a panic counts as a violation.
-        let ran = catch_unwind(AssertUnwindSafe(|| simulation.run_through()));
+        let ran = catch_unwind(AssertUnwindSafe(|| simulation.run_phases()));
         let ended = ran.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -149,22 +149,23 @@ pub fn run<E: Engine>(plan: Plan) -> Result<Report, Failed> {
 }
 
 impl<E: Engine> Simulation<E> {
-    fn run_through(&mut self) -> Checked {
+    fn run_phases(&mut self) -> Checked {
         while self.report.steps < self.plan.steps {
             self.step()?;
         }
-        self.be_calm()?;
-        let (asks_until, until) = (self.queue.now() + CALM_ASKS, self.queue.now() + CALM_MAX);
-        while self.queue.now() < asks_until {
+        self.start_recovery()?;
+        let (requests_until, until) =
+            (self.queue.now() + RECOVERY_REQUEST_TIME, self.queue.now() + RECOVERY_TIMEOUT);
+        while self.queue.now() < requests_until {
             self.step()?;
             self.check_leader()?;
         }
-        let asks = |happening: &Happening| {
-            matches!(happening, Happening::Ask { .. } | Happening::AskInSession { .. })
+        let is_request = |event: &SimEvent| {
+            matches!(event, SimEvent::ClientRequest { .. } | SimEvent::SessionRequest { .. })
         };
-        self.queue.retain(|happening| !asks(happening));
+        self.queue.retain(|event| !is_request(event));
         self.close_workload();
-        while self.queue.now() < until && (self.outstanding().is_some() || !self.is_alike()) {
+        while self.queue.now() < until && (self.outstanding().is_some() || !self.has_converged()) {
             self.step()?;
             self.check_leader()?;
         }
@@ -172,52 +173,52 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn step(&mut self) -> Checked {
-        let Some((_, happening)) = self.queue.pop() else {
+        let Some((_, event)) = self.queue.pop() else {
             let what = "the queue is empty".to_owned();
             return Err(Violation { property: "something always happens", what });
         };
         self.report.steps += 1;
-        if self.report.steps > self.plan.steps + CALM_STEPS_MAX {
-            let what = format!("{CALM_STEPS_MAX} events since faults stopped");
+        if self.report.steps > self.plan.steps + RECOVERY_STEPS_MAX {
+            let what = format!("{RECOVERY_STEPS_MAX} events since faults stopped");
             return Err(Violation { property: "events do not multiply without end", what });
         }
         self.report.trace = mix(self.report.trace, self.queue.now().0);
-        self.current_node = match &happening {
-            Happening::Frame(packet) => Some(packet.to),
-            Happening::To { node, .. } | Happening::Restart { node } => Some(*node),
+        self.current_node = match &event {
+            SimEvent::Frame(packet) => Some(packet.to),
+            SimEvent::Node { node, .. } | SimEvent::Restart { node } => Some(*node),
             _ => None,
         };
-        match happening {
-            Happening::Frame(packet) => match self.frozen(packet.to) {
-                Some(until) => self.at(until, Happening::Frame(packet)),
+        match event {
+            SimEvent::Frame(packet) => match self.paused_until(packet.to) {
+                Some(until) => self.schedule_at(until, SimEvent::Frame(packet)),
                 None => self.deliver(packet)?,
             },
-            Happening::To { node, incarnation, what } => match self.frozen(node) {
-                Some(until) => self.at(until, Happening::To { node, incarnation, what }),
-                None => self.own(node, incarnation, what)?,
+            SimEvent::Node { node, incarnation, what } => match self.paused_until(node) {
+                Some(until) => self.schedule_at(until, SimEvent::Node { node, incarnation, what }),
+                None => self.handle_node_event(node, incarnation, what)?,
             },
-            Happening::Ask { client } => self.ask(client)?,
-            Happening::AskInSession { client } => self.ask_in_session(client)?,
-            Happening::AskFor { ticket } => self.ask_for(ticket)?,
-            Happening::Turn { is_closing } => self.turn(is_closing)?,
-            Happening::Administer { transfer } => self.administer(transfer)?,
-            Happening::Readmit { node } => self.readmit(node)?,
-            Happening::Retire { node, ticket } => self.retire(node, ticket),
-            Happening::Again { write } => self.request(write, 1)?,
-            Happening::GiveUp { op } => self.give_up(op),
-            Happening::Restart { node } => self.restart(node)?,
-            Happening::Heal => {
+            SimEvent::ClientRequest { client } => self.send_request(client)?,
+            SimEvent::SessionRequest { client } => self.next_session_request(client)?,
+            SimEvent::SessionRetry { ticket } => self.send_session_request(ticket)?,
+            SimEvent::Turn { is_closing } => self.turn(is_closing)?,
+            SimEvent::AdminRequest { transfer } => self.administer(transfer)?,
+            SimEvent::Readmit { node } => self.readmit(node)?,
+            SimEvent::Retire { node, ticket } => self.retire(node, ticket),
+            SimEvent::Retry { write } => self.request(write, 1)?,
+            SimEvent::GiveUp { op } => self.give_up(op),
+            SimEvent::Restart { node } => self.restart(node)?,
+            SimEvent::Heal => {
                 self.network.heal();
-                self.journal.log(self.queue.now(), Kind::Heal, None, || "the network is whole".to_owned());
+                self.journal.log(self.queue.now(), Kind::Heal, None, || "the partition heals".to_owned());
             }
-            Happening::Reconnect { a, b } => self.reconnect(a, b)?,
-            Happening::Strike(strike) => self.strike(strike)?,
+            SimEvent::Reconnect { a, b } => self.reconnect(a, b)?,
+            SimEvent::Fault(fault) => self.inject(fault)?,
         }
         self.workload.as_ref().and_then(|workload| workload.violation()).map_or(Ok(()), Err)
     }
 
     /// Returns the end of the node's pause, if the node is paused.
-    fn frozen(&self, node: NodeId) -> Option<Time> {
+    fn paused_until(&self, node: NodeId) -> Option<Time> {
         let until = self.members[position(node)].paused_until;
         (until > self.queue.now()).then_some(until)
     }
@@ -252,12 +253,12 @@ impl<E: Engine> Simulation<E> {
     /// * A leader (without leaders, any proposer) has committed its whole log, and no node has ever committed more.
     /// * No membership change is in progress.
     /// * All members have applied that log, and have the same state.
-    fn is_alike(&self) -> bool {
+    fn has_converged(&self) -> bool {
         let leading = self.members.iter().filter_map(|member| {
-            let standing = member.engine()?.standing();
-            let decides = matches!(standing.role, Role::Leader | Role::Peer);
-            let decided = decides && standing.commit == standing.last;
-            decided.then_some((standing.generation, standing.commit, member.id))
+            let status = member.engine()?.standing();
+            let decides = matches!(status.role, Role::Leader | Role::Peer);
+            let decided = decides && status.commit == status.last;
+            decided.then_some((status.generation, status.commit, member.id))
         });
         let leading = leading.max();
         let membership =
@@ -275,7 +276,7 @@ impl<E: Engine> Simulation<E> {
         let mut states = self.members.iter().filter(takes_part).map(|member| member.state_at(upto));
         let first = states.next().flatten();
         let answered =
-            self.history.open() == 0 && self.numbered.is_idle() && self.admin_requests.open().count() == 0;
+            self.history.open() == 0 && self.sessions.is_idle() && self.admin_requests.open().count() == 0;
         answered && !membership.is_joint() && first.is_some() && states.all(|state| state == first)
     }
 
@@ -291,8 +292,8 @@ impl<E: Engine> Simulation<E> {
         if let Some(open) = self.admin_requests.open().next() {
             return violated("every admin request is answered", format!("{open:?}"));
         }
-        if !self.is_alike() {
-            let standing = |member: &super::Member<E>| {
+        if !self.has_converged() {
+            let status = |member: &super::Member<E>| {
                 let running = member.running.as_ref()?;
                 let engine = running.replica.engine();
                 Some((
@@ -301,10 +302,10 @@ impl<E: Engine> Simulation<E> {
                     running.replica.notes().last().cloned(),
                 ))
             };
-            let standings: Vec<_> = self.members.iter().map(standing).collect();
-            return violated("replicas converge once faults stop", format!("{standings:?}"));
+            let statuses: Vec<_> = self.members.iter().map(status).collect();
+            return violated("replicas converge once faults stop", format!("{statuses:?}"));
         }
-        let Self { history, numbered, admin_requests, members, .. } = self;
-        self.checkers.ended(history, numbered, admin_requests, members, &mut self.report.checks)
+        let Self { history, sessions, admin_requests, members, .. } = self;
+        self.checkers.ended(history, sessions, admin_requests, members, &mut self.report.checks)
     }
 }

@@ -8,31 +8,31 @@ use consensus_api::{Engine, Error, Payload, Role, SessionOp};
 use node::SessionAnswer;
 
 use super::run::Checked;
-use super::{Happening, Simulation, Violation};
+use super::{SimEvent, Simulation, Violation};
 use crate::cluster::OpId;
 
 impl<E: Engine> Simulation<E> {
     /// Sends a client's next request in its session, and schedules the request after it.
-    pub(super) fn ask_in_session(&mut self, client: u64) -> Checked {
-        let wait = self.chances.session.between(10_000, 1_000_000);
-        self.queue.schedule_in(Duration::from_micros(wait), Happening::AskInSession { client });
-        match self.numbered.begin(client) {
-            Some(ticket) => self.ask_for(ticket),
+    pub(super) fn next_session_request(&mut self, client: u64) -> Checked {
+        let wait = self.rngs.session.between(10_000, 1_000_000);
+        self.queue.schedule_in(Duration::from_micros(wait), SimEvent::SessionRequest { client });
+        match self.sessions.begin(client) {
+            Some(ticket) => self.send_session_request(ticket),
             None => Ok(()),
         }
     }
 
     /// Sends or resends a request in a session, and schedules the next attempt.
-    pub(super) fn ask_for(&mut self, ticket: u64) -> Checked {
+    pub(super) fn send_session_request(&mut self, ticket: u64) -> Checked {
         let now = self.queue.now();
-        let Some(request) = self.numbered.requests.get(&ticket).cloned() else { return Ok(()) };
-        if request.ended || (request.answer.is_some() && !self.chances.session.one_in(3)) {
+        let Some(request) = self.sessions.requests.get(&ticket).cloned() else { return Ok(()) };
+        if request.ended || (request.answer.is_some() && !self.rngs.session.one_in(3)) {
             return Ok(());
         }
-        let wait = self.chances.session.between(1_000, 3_000_000);
-        self.at(now + Duration::from_micros(wait), Happening::AskFor { ticket });
+        let wait = self.rngs.session.between(1_000, 3_000_000);
+        self.schedule_at(now + Duration::from_micros(wait), SimEvent::SessionRetry { ticket });
         let at = self.next_node();
-        let idle_max_ms = self.chances.session.between(500, 60_000);
+        let idle_max_ms = self.rngs.session.between(500, 60_000);
         let mut command = BytesMut::new();
         let op = match request.session {
             None => {
@@ -42,7 +42,7 @@ impl<E: Engine> Simulation<E> {
             Some(session) => {
                 let encoded = (ticket, Vec::<u8>::new()).encode(&mut command);
                 encoded.map_err(|error| Violation { property: "commands encode", what: error.0 })?;
-                let acknowledged = self.numbered.lowest_open(session).min(request.sequence);
+                let acknowledged = self.sessions.lowest_open(session).min(request.sequence);
                 SessionOp::Command { session, sequence: request.sequence, acknowledged }
             }
         };
@@ -51,7 +51,7 @@ impl<E: Engine> Simulation<E> {
         if let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) {
             running.replica.propose_in_session(local, op, command.freeze(), ticket);
             self.count("requests in sessions");
-            return self.settle(at);
+            return self.advance_replica(at);
         }
         Ok(())
     }
@@ -60,23 +60,23 @@ impl<E: Engine> Simulation<E> {
     /// may never learn of a leader again.
     fn next_node(&mut self) -> usize {
         let decides = |member: &super::Member<E>| {
-            let standing = member.engine().map(Engine::standing);
-            standing.is_some_and(|it| it.leader.is_some() || it.role == Role::Peer)
+            let status = member.engine().map(Engine::standing);
+            status.is_some_and(|it| it.leader.is_some() || it.role == Role::Peer)
         };
         let all = 0..self.members.len();
         let useful: Vec<usize> = all.clone().filter(|at| decides(&self.members[*at])).collect();
-        let choice = if self.is_calm() && !useful.is_empty() { useful } else { all.collect() };
-        choice[self.chances.session.below(choice.len() as u64) as usize]
+        let choice = if self.is_recovering() && !useful.is_empty() { useful } else { all.collect() };
+        choice[self.rngs.session.below(choice.len() as u64) as usize]
     }
 
     /// Records and checks the reply to a request in a session.
     pub(super) fn replied(&mut self, ticket: OpId, reply: Result<SessionAnswer, Error>) -> Checked {
-        let Some(request) = self.numbered.requests.get_mut(&ticket) else { return Ok(()) };
+        let Some(request) = self.sessions.requests.get_mut(&ticket) else { return Ok(()) };
         let client = request.client;
         match reply {
             Ok(SessionAnswer::Opened(session)) if request.answer.is_none() => {
                 request.answer = Some(Bytes::new());
-                self.numbered.clients.insert(client, Some(session));
+                self.sessions.clients.insert(client, Some(session));
                 self.count("sessions opened");
             }
             Ok(SessionAnswer::Answered(answer)) => {
@@ -88,7 +88,7 @@ impl<E: Engine> Simulation<E> {
                 }
             }
             Err(Error::SessionExpired { session }) => {
-                self.numbered.end_session(session);
+                self.sessions.end_session(session);
                 self.count("sessions expired");
             }
             // Any other reply is valid only if the client no longer waits for it.

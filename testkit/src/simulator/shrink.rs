@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_needed_goes_and_what_is_needed_stays() {
+    fn shrink_failing_plan_keeps_only_needed_faults() {
         let plan = Plan { seed: 11, steps: 5000, nodes: Some(5), faults: None };
         let needs = |plan: Plan| {
             let faults = plan.faults();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn another_violation_is_not_the_same() {
+    fn shrink_other_violation_is_not_accepted() {
         let plan = Plan { seed: 11, steps: 100, nodes: Some(3), faults: None };
         let other = |_| Some(Violation { property: "something else", what: String::new() });
         assert_eq!(shrink(plan, violation(), 50, other).plan, plan);

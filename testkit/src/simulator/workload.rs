@@ -9,7 +9,7 @@ use consensus_api::{ApplyContext, Engine, Entry, EntryKind, NodeId, Payload, Sna
 use node::ReadLevel;
 
 use super::run::Checked;
-use super::{Happening, Simulation, Violation, position};
+use super::{SimEvent, Simulation, Violation, position};
 use crate::cluster::{History, OpId, OperationKind as Kind, parts};
 
 /// A state machine on each simulated node, with its clients and checkers. See [`Run::serving`](super::Run::serving).
@@ -84,15 +84,15 @@ enum Request {
 impl Turn<'_> {
     /// Proposes a command on one of the [`nodes`](Self::nodes). Returns the number of the request.
     pub fn propose(&mut self, node: NodeId, command: Vec<u8>) -> u64 {
-        self.ask(node, Kind::Write, Request::Propose(command))
+        self.send_request(node, Kind::Write, Request::Propose(command))
     }
 
     /// Starts a read on one of the [`nodes`](Self::nodes). Returns the number of the request.
     pub fn read(&mut self, node: NodeId, level: ReadLevel) -> u64 {
-        self.ask(node, Kind::Read { level, floor: 0 }, Request::Read(level))
+        self.send_request(node, Kind::Read { level, floor: 0 }, Request::Read(level))
     }
 
-    fn ask(&mut self, node: NodeId, kind: Kind, request: Request) -> u64 {
+    fn send_request(&mut self, node: NodeId, kind: Kind, request: Request) -> u64 {
         assert!(self.nodes.iter().any(|it| it.id == node), "node {node} takes no requests now");
         let op = self.history.begin((node, self.incarnations[position(node)]), self.now, kind);
         self.requests.push((node, op, request));
@@ -104,8 +104,8 @@ impl<E: Engine> Simulation<E> {
     /// Installs a workload. Its clients replace the simulator's clients, except those with sessions.
     pub(super) fn serve(&mut self, workload: Box<dyn Workload>) {
         self.workload = Some(workload);
-        self.queue.retain(|happening| !matches!(happening, Happening::Ask { .. }));
-        self.at(Time::ZERO, Happening::Turn { is_closing: false });
+        self.queue.retain(|event| !matches!(event, SimEvent::ClientRequest { .. }));
+        self.schedule_at(Time::ZERO, SimEvent::Turn { is_closing: false });
     }
 
     pub(super) fn turn(&mut self, is_closing: bool) -> Checked {
@@ -120,7 +120,7 @@ impl<E: Engine> Simulation<E> {
         let mut turn = Turn { now, nodes, is_closing, history, incarnations, requests: Vec::new() };
         let wait = workload.turn(&mut turn);
         let requests = turn.requests;
-        self.at(now + wait, Happening::Turn { is_closing });
+        self.schedule_at(now + wait, SimEvent::Turn { is_closing });
         // A node may crash in its step, so each node gets all of its requests before any step.
         let asked: BTreeSet<usize> = requests.iter().map(|(node, ..)| position(*node)).collect();
         for (node, op, request) in requests {
@@ -138,13 +138,13 @@ impl<E: Engine> Simulation<E> {
                 }
             }
         }
-        asked.into_iter().try_for_each(|at| self.settle(at))
+        asked.into_iter().try_for_each(|at| self.advance_replica(at))
     }
 
     /// Sets [`Turn::is_closing`] for all further polls.
     pub(super) fn close_workload(&mut self) {
-        for happening in self.queue.events_mut() {
-            if let Happening::Turn { is_closing } = happening {
+        for event in self.queue.events_mut() {
+            if let SimEvent::Turn { is_closing } = event {
                 *is_closing = true;
             }
         }

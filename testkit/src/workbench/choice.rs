@@ -48,22 +48,22 @@ pub struct Bounds {
 impl<E: Engine> Workbench<E> {
     /// Returns the choices that are possible now, within `bounds`.
     pub fn choices(&self, bounds: &Bounds) -> Vec<Choice> {
-        let under_way = self.packets().len();
-        let mut choices: Vec<Choice> = (0..under_way).map(Choice::Deliver).collect();
+        let in_flight = self.packets().len();
+        let mut choices: Vec<Choice> = (0..in_flight).map(Choice::Deliver).collect();
         if bounds.repeats {
-            choices.extend((0..under_way).map(Choice::Repeat));
+            choices.extend((0..in_flight).map(Choice::Repeat));
         }
         for (node, member) in self.cluster.members.iter().map(|(id, member)| (NodeId(*id), member)) {
             let Some(engine) = &member.engine else { continue };
-            let standing = engine.standing();
+            let status = engine.standing();
             if member.disk.writes_pending() > 0 {
                 choices.push(Choice::Write(node));
             }
             if self.crashes < bounds.crashes_max {
                 choices.push(Choice::Crash(node));
             }
-            let leads = standing.role == Role::Leader || !E::CAPABILITIES.leader;
-            if bounds.timeouts.contains(&node) && (leads || standing.generation.round < bounds.rounds_max) {
+            let leads = status.role == Role::Leader || !E::CAPABILITIES.leader;
+            if bounds.timeouts.contains(&node) && (leads || status.generation.round < bounds.rounds_max) {
                 choices.push(Choice::Timeout(node));
             }
             if leads && self.proposals < bounds.proposals_max {
@@ -82,17 +82,17 @@ impl<E: Engine> Workbench<E> {
     /// # Panics
     /// If an invariant is violated.
     pub fn choose(&mut self, choice: &Choice) -> bool {
-        let under_way = self.packets().len();
+        let in_flight = self.packets().len();
         match choice {
-            Choice::Deliver(at) if *at < under_way => {
+            Choice::Deliver(at) if *at < in_flight => {
                 let packet = self.cluster.packets.remove(*at);
                 self.cluster.deliver(&packet);
             }
-            Choice::Repeat(at) if *at < under_way => {
+            Choice::Repeat(at) if *at < in_flight => {
                 let packet = self.packets()[*at].clone();
                 self.cluster.deliver(&packet);
             }
-            Choice::Lose(at) if *at < under_way => drop(self.cluster.packets.remove(*at)),
+            Choice::Lose(at) if *at < in_flight => drop(self.cluster.packets.remove(*at)),
             Choice::Write(node) if self.cluster.complete_write(node.0) => {}
             Choice::Crash(node) => {
                 self.crashes += 1;

@@ -1,4 +1,4 @@
-// Filters, keys, and fingers.
+// Filters, and keyboard and pointer input.
 
 const KINDS = {
   messages: ["send", "receive", "drop"],
@@ -14,7 +14,7 @@ const KINDS = {
 const groupOf = Object.fromEntries(Object.entries(KINDS).flatMap(([group, kinds]) => kinds.map((kind) => [kind, group])));
 const hidden = { kinds: new Set(), nodes: new Set(), entry: 0, text: "", causes: undefined };
 
-/** Whether the filters let an event through. `filter` notes it in each event. */
+/** Returns whether an event passes the filters. `filter` stores the result in each event. */
 function passes(event) {
   if (event.kind === "violation") return true;
   if (hidden.kinds.has(groupOf[event.kind]) || hidden.nodes.has(event.node) || hidden.nodes.has(event.peer)) return false;
@@ -33,7 +33,7 @@ function filter() {
   redraw();
 }
 
-/** A button that hides something, and shows it again. */
+/** Returns a button that toggles a filter. */
 function chip(text, set, what) {
   const made = element("button", text, { className: "chip" });
   const show = () => made.setAttribute("aria-pressed", String(!set.has(what)));
@@ -73,7 +73,7 @@ function onKey(event) {
   acts[event.key]();
 }
 
-/** The event whose mark or line is nearest to a point on the timeline. */
+/** Returns the event whose mark or line is nearest to a point on the timeline. */
 function nearest(x, y) {
   const lanes = lanesOf(shownNodes());
   let [found, distance] = [undefined, 14];
@@ -101,7 +101,7 @@ function distanceTo([x1, y1, x2, y2], x, y) {
   return Math.hypot(x1 + along * dx - x, y1 + along * dy - y);
 }
 
-/** One finger or the mouse moves the timeline, two fingers zoom. */
+/** Pans the timeline with 1 finger or the mouse, and zooms with 2 fingers. */
 function followFingers() {
   const fingers = new Map();
   let moved = 0;
@@ -149,7 +149,7 @@ function followFingers() {
   overview.onpointermove = (event) => event.buttons && scrub(event);
 }
 
-/** So many events are in view when the page opens at a broken rule; fewer if a long silence is among them. */
+/** Number of events in view when the page opens at a violation. Fewer are shown if there is a long gap between them. */
 const [OPENS_WITH, OPENS_WITH_MIN] = [60, 20];
 
 function goToViolation() {
@@ -184,7 +184,7 @@ function tellViolation() {
   document.getElementById("entries").replaceChildren(...follow);
 }
 
-/** Shows only what concerns an entry; 0 for all. */
+/** Shows only the events that concern an entry. 0 shows all events. */
 function followEntry(entry) {
   hidden.entry = entry;
   document.getElementById("entry").value = entry || "";

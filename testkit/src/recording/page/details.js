@@ -1,19 +1,19 @@
-// The list of events, and all that is known of the one chosen.
+// The list of events, and the details of the selected event.
 
 const ROW = 24;
 const list = document.getElementById("events");
 const rows = document.getElementById("rows");
-/** The events that the filters let through, in order. */
+/** The events that pass the filters, in order. */
 let listed = [];
 
-/** An element with this text in it; text stays text. */
+/** Returns an element with this text. The text is never parsed as HTML. */
 function element(name, text, of = {}) {
   const made = document.createElement(name);
   if (text !== undefined) made.textContent = text;
   return Object.assign(made, of);
 }
 
-/** What an event says, with what is known from the one it belongs to. */
+/** Returns the description of an event, including details from the send, write or request that it belongs to. */
 function wordsOf(event) {
   const entries = event.last === undefined ? "" : event.first === undefined ? `entry ${event.last}` : `entries ${event.first} to ${event.last}`;
   const begin = event.begin;
@@ -36,7 +36,7 @@ function wordsOf(event) {
 
 const whoOf = (event) => (event.node === undefined ? "all" : `node ${event.node}`);
 
-/** Writes the rows that are in sight. */
+/** Renders the visible rows. */
 function fillRows() {
   rows.style.height = `${listed.length * ROW}px`;
   const begin = Math.max(0, Math.floor(list.scrollTop / ROW) - 5);
@@ -56,7 +56,7 @@ function fillRows() {
   if (view.chosen) list.setAttribute("aria-activedescendant", `event-${view.chosen.i}`);
 }
 
-/** The place in the list of the first event that is not before this one. */
+/** Returns the row of the first listed event that is not before this event. */
 function rowOf(event) {
   let [low, high] = [0, listed.length];
   while (low < high) {
@@ -67,7 +67,7 @@ function rowOf(event) {
   return low;
 }
 
-/** Chooses an event: shows all of it, here and on the timeline. */
+/** Selects an event, and shows it in the details and on the timeline. */
 function choose(event) {
   if (!event) return;
   view.chosen = event;
@@ -81,7 +81,7 @@ function choose(event) {
   else look(event.at - length / 2, event.at + length / 2);
 }
 
-/** A button that leads to another event. */
+/** Returns a button that selects another event. */
 function linkTo(event, text) {
   const link = element("button", text ?? `${clock(event.at)} ${whoOf(event)} ${wordsOf(event)}`, { className: "link" });
   link.onclick = () => choose(event);
@@ -140,23 +140,23 @@ function tellStanding(event) {
   document.getElementById("standing").replaceChildren(table);
 }
 
-/** Entries that a text names. */
+/** Returns the entry indexes that a text mentions. */
 const entriesIn = (text) => [...new Set([...text.matchAll(/(?:entry|slot|index|counts on) #?(\d+)/gi)].map((found) => Number(found[1])))].slice(0, 3);
 
-/** So many steps tell what led to an event; of them the last ones whatever they are. */
+/** Maximum number of causes shown for an event, and the number of most recent causes that are shown whatever their kind. */
 const [STEPS_MAX, LAST_STEPS] = [20, 10];
 
-/** Messages that nodes exchange all the time, and that seldom matter. */
+/** Returns whether an event is a periodic message, which seldom matters. */
 const is_routine = (it) => /^(Clocks|Version|Form|Members)\b/.test((it.kind === "receive" ? it.begin?.text : it.text) ?? "");
 
-/** Of all that led to an event the last steps, and of those before them what says most: who ran and who led, what went wrong, and what became of the entries that it names. */
+/** Returns the causes to show for an event: the most recent causes, and earlier starts, stops, role changes, faults, and events about the entries that it mentions. */
 function storyOf(event) {
   const [causes, entries, steps] = [causesOf(event), entriesIn(event.text), []];
   const always = ["role", "stop", "start", "partition", "heal", "fault", "pause", "snapshot"];
   for (let i = event.i - 1; i >= 0 && steps.length < STEPS_MAX; i -= 1) {
     const it = events[i];
     const is_of_entries = ["write", "durable", "commit", "apply", "send"].includes(it.kind) && entries.some((entry) => concerns(it, entry));
-    // A rule is about what others hold, too, so whoever removed entries is suspect though no message told of it.
+    // A violation also depends on other nodes' logs, so a recent truncation is shown even if no message links it to the event.
     const removes = it.kind === "write" && event.i - i < 100 && it.text?.includes("removes");
     if (removes || (causes[i] && ((steps.length < LAST_STEPS && !is_routine(it)) || always.includes(it.kind) || is_of_entries))) steps.push(it);
   }

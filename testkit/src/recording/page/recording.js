@@ -1,21 +1,21 @@
-// The recording: its events, what belongs together, and where the nodes stood at any of them.
+// Parses the recording, links related events, and computes the state of the nodes at any event.
 
 const [header, ...events] = document.getElementById("recording").textContent.trim().split("\n").map((line) => JSON.parse(line));
 const NODES = header.nodes;
 const violation = events.findLast((event) => event.kind === "violation");
 const first = header.from ?? events[0]?.at ?? 0;
 const last = Math.max(events.at(-1)?.at ?? 0, first + 1);
-/** All of it, with a margin. */
+/** The whole time range, with a margin. */
 const whole = { from: first - (last - first) * 0.04, to: last + (last - first) * 0.04 };
 
-/** What a message says, without what only the program needs: `Message { term: t4, body: X { n: Index(7), m: None } }` is `X { n: 7 }, term t4`. */
+/** Shortens the debug text of a message: `Message { term: t4, body: X { n: Index(7), m: None } }` becomes `X { n: 7 }, term t4`. */
 function plain(text) {
   let short = text.includes("(") ? text.replaceAll(/\b[A-Z]\w*\((\w+)\)/g, "$1") : text;
   if (short.includes(": None")) short = short.replaceAll(/(, )?\b\w+: None\b/g, "").replaceAll(/(, )?\b\w+: \w+ \{\s*\}/g, "");
   return short.replace(/^Message \{ (\w+): ([^,]+), body: (.*) \}$/, "$3, $1 $2");
 }
 
-// A message, a write or a request, and what became of it, have the same number.
+// A send, a write or a request has the same id as the events that complete it.
 const begun = new Map();
 const BEGINS = { receive: "send", drop: "send", durable: "write", answer: "request" };
 events.forEach((event, i) => {
@@ -33,7 +33,7 @@ events.forEach((event, i) => {
   }
 });
 
-/** The place of the first event at this time or later. */
+/** Returns the position of the first event at or after this time. */
 function placeOf(at) {
   let [low, high] = [0, events.length];
   while (low < high) {
@@ -44,7 +44,7 @@ function placeOf(at) {
   return low;
 }
 
-/** Stretches of time in which a node did not change its role, its term, or whether it runs. */
+/** For each node, the periods in which its role, its term and its running state did not change. */
 const stretches = new Map(NODES.map((node) => [node, []]));
 const partitions = [];
 for (const event of events) {
@@ -62,7 +62,7 @@ for (const event of events) {
   own.push({ from: event.at, to: last, role, term: event.term });
 }
 
-/** Where each node stood right after the event at this place. */
+/** Returns the state of each node right after the event at this position. */
 function standingAt(place) {
   const standing = new Map(NODES.map((node) => [node, {}]));
   const fields = new Set(["role", "term", "log", "commit", "applied"]);
@@ -88,13 +88,13 @@ function standingAt(place) {
   return standing;
 }
 
-/** Whether an event concerns an entry of the log. */
+/** Returns whether an event concerns a log entry. */
 function concerns(event, entry) {
   const about = event.last === undefined && event.begin ? event.begin : event;
   return about.last !== undefined && (about.first ?? about.last) <= entry && entry <= about.last;
 }
 
-/** The places of all that can have had an influence on an event: what its node did before, and what others did before they sent it something. */
+/** Marks the events that happened before an event: earlier events of its node, and events of other nodes before they sent that node a message. */
 function causesOf(event) {
   const causes = new Uint8Array(events.length);
   const nodes = new Set(event.node === undefined ? NODES : [event.node]);
@@ -110,7 +110,7 @@ function causesOf(event) {
   return causes;
 }
 
-/** A time as people read it: in seconds, or for real nodes the time of day in UTC. */
+/** Formats a time: in seconds, or for real nodes as the time of day in UTC. */
 function clock(at) {
   const micros = String(Math.floor(at % 1e6)).padStart(6, "0");
   if (!header.began) return `${Math.floor(at / 1e6)}.${micros} s`;
@@ -119,22 +119,22 @@ function clock(at) {
   return `${second}.${String(Math.floor(real % 1e6)).padStart(6, "0")}`;
 }
 
-/** A length of time. */
+/** Formats a duration. */
 function lasting(micros) {
   if (micros < 1000) return `${micros} µs`;
   return micros < 1e6 ? `${(micros / 1000).toFixed(1)} ms` : `${(micros / 1e6).toFixed(2)} s`;
 }
 
-/** The name of what a message says, such as `RequestVote`. */
+/** Returns the type of a message, such as `RequestVote`. */
 function nameOf(send) {
   const names = (send.text ?? "").match(/[A-Z]\w+/g) ?? [];
   return names[0] ?? "message";
 }
 
-/** The round of a term such as `4.2`, which is `round.node`. */
+/** Returns the round of a term such as `4.2`, which is `round.node`. */
 const roundOf = (term) => Number.parseInt(term ?? "0", 10) || 0;
 
-// Okabe and Ito's colours, which colour-blind readers tell apart; neighbours differ most.
+// Okabe and Ito's palette, which colour-blind readers can distinguish. Neighbouring colours differ most.
 const COLOURS = ["#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#f0e442"];
 const colourOf = (term) => (roundOf(term) ? COLOURS[(roundOf(term) - 1) % COLOURS.length] : "#8a94a0");
 const inkOn = (term) => (["#0072b2"].includes(colourOf(term)) ? "#ffffff" : "#000000");

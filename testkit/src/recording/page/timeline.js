@@ -1,15 +1,15 @@
-// The timeline: a lane for each node, and messages between them. Below it the whole recording, in small.
+// The timeline: a lane for each node, with messages between the lanes. An overview of the whole recording is drawn below it.
 
 const timeline = document.getElementById("timeline");
 const overview = document.getElementById("overview");
-/** What is in view, and what was chosen. */
+/** The visible time range, and the selected event. */
 const view = { ...whole, chosen: undefined };
-/** With more messages than this in view, none is drawn: nobody could tell them apart. */
+/** Maximum number of messages in view. Beyond it no message is drawn, because the lines would be indistinguishable. */
 const MESSAGES_MAX = 2000;
 const TOP = 34;
-/** A lane's height: enough for its name, its band and two rows of marks. With few nodes there is more. */
+/** Minimum height of a lane: enough for its name, its band and 2 rows of marks. Lanes are higher if there are few nodes. */
 const laneHeight = () => Math.min(84, Math.max(58, (window.innerHeight * 0.36 - TOP) / shownNodes().length));
-/** From the top of a lane to its band. */
+/** Distance from the top of a lane to its band. */
 const BAND = 28;
 const lanesOf = (nodes) => new Map(nodes.map((node, i) => [node, TOP + i * laneHeight() + BAND]));
 
@@ -17,7 +17,7 @@ const shownNodes = () => NODES.filter((node) => !hidden.nodes.has(node));
 const scaleOf = (canvas) => canvas.clientWidth / (view.to - view.from);
 const xOf = (at) => (at - view.from) * scaleOf(timeline);
 
-/** The canvas, as large as it is shown, and emptied. */
+/** Resizes the canvas to its displayed size, and clears it. */
 function paper(canvas) {
   const [width, height, density] = [canvas.clientWidth, canvas.clientHeight, window.devicePixelRatio || 1];
   canvas.width = Math.round(width * density);
@@ -53,7 +53,7 @@ function draw() {
   drawOverview();
 }
 
-/** The longest way of a message, so that those are drawn that began before the view. */
+/** The longest delay of a message. It is needed to draw messages that were sent before the visible range. */
 const LONGEST = Math.min(2e6, events.reduce((most, it) => (it.kind === "receive" && it.begin ? Math.max(most, it.at - it.begin.at) : most), 0));
 
 function drawPartitions({ to, height, colour }) {
@@ -68,7 +68,7 @@ function drawPartitions({ to, height, colour }) {
   }
 }
 
-/** As much of a text as fits. */
+/** Truncates a text to the available width. */
 function clipped(to, text, width) {
   if (width < 50) return "";
   let fits = text;
@@ -105,7 +105,7 @@ function drawLane(sheet, node, y) {
   }
 }
 
-/** A node's name, and where it stood at the event chosen. */
+/** Draws a node's name, and its state at the selected event. */
 function drawName({ to, colour }, node, y, { role, term, commit } = {}) {
   const stands = role ? ` · ${role}${roundOf(term) ? ` at ${term}` : ""}${commit ? ` · committed ${commit}` : ""}` : "";
   to.font = "600 12px system-ui, sans-serif";
@@ -132,7 +132,7 @@ function drawStretch({ to, colour }, { role, term }, x, width, y) {
     for (let stripe = x + 3; stripe < x + width; stripe += 6) to.fillRect(stripe, y - half, Math.min(2, x + width - stripe), half * 2);
   }
   const text = role === "leader" ? `leader, term ${term}` : role === "down" ? role : roundOf(term) ? term : "";
-  // Measured only where it may fit.
+  // Measuring is slow, so it is skipped where the text cannot fit.
   if (!text || width < 25) return;
   const room = to.measureText(text).width + 8;
   if (room > width) return;
@@ -144,7 +144,7 @@ function drawStretch({ to, colour }, { role, term }, x, width, y) {
   to.fillText(text, x + (role === "candidate" || role === "down" ? 10 : 4), y + 1);
 }
 
-/** A message as a line: from its sender to where and when it arrived, or into nowhere. */
+/** Draws a message as a line from its send to its arrival, or as a stub if it did not arrive. */
 function lineOf(send, end, lanes) {
   const [x, y, toward] = [xOf(send.at), lanes.get(send.node), lanes.get(send.peer)];
   if (y === undefined || toward === undefined) return undefined;
@@ -154,7 +154,7 @@ function lineOf(send, end, lanes) {
   return [x, y, x + (gone - x) * 0.5, y + (toward - y) * 0.4];
 }
 
-/** The messages sent at these places, each with an arrival or a loss that is in view; `undefined` for one that is under way. */
+/** Returns the messages sent in this range of events, each with an arrival or a drop that is in view, or `undefined` if it is in flight. */
 function messagesOf(begin, end, most) {
   const messages = [];
   for (let i = begin; i < end && messages.length <= most; i += 1) {
@@ -166,7 +166,7 @@ function messagesOf(begin, end, most) {
   return messages;
 }
 
-/** Draws the messages in view, or says why not. */
+/** Draws the messages in view, or the reason why they are hidden. */
 function drawMessages({ to, width, colour }, lanes, begin, end) {
   const messages = messagesOf(begin, end, MESSAGES_MAX);
   if (messages.length > MESSAGES_MAX) return "Zoom in to see messages. ";
@@ -204,7 +204,7 @@ function drawMessages({ to, width, colour }, lanes, begin, end) {
       const line = lineOf(send, arrival, lanes);
       if (!line) continue;
       const [x, y] = [(line[0] + line[2]) / 2 + 5, (line[1] + line[3]) / 2];
-      // A name on another could not be read.
+      // Overlapping labels would be unreadable.
       if (names.some(([other, at]) => Math.abs(other - x) < 60 && Math.abs(at - y) < 12)) continue;
       names.push([x, y]);
       to.fillText(nameOf(send), x, y);
@@ -213,7 +213,7 @@ function drawMessages({ to, width, colour }, lanes, begin, end) {
   return "";
 }
 
-/** How each kind is marked: shapes, because letters of that form look different on every machine. */
+/** The mark of each kind of event. Marks are drawn as shapes, because the matching glyphs differ between systems. */
 const MARKS = {
   commit: "triangle", durable: "square", write: "frame", snapshot: "diamond", stop: "cross", start: "arrow",
   request: "dot", answer: "ring", fault: "bang", link: "bang", note: "dot", pause: "bars",
@@ -243,7 +243,7 @@ function drawMark(to, shape, x, y) {
   else to.fill();
 }
 
-/** How far from the band a mark stands: below it what a node does, above it what happens to it. */
+/** Offset of a mark from the band: a node's own actions are below the band, and external events are above it. */
 const AWAY = { request: 17, answer: 17, write: 17, durable: 17, commit: 27, snapshot: 27, role: 0 };
 const awayOf = (event) => AWAY[event.kind] ?? -17;
 
@@ -254,7 +254,7 @@ function drawMarks({ to, colour }, lanes, begin, end) {
     const [mark, y] = [MARKS[event.kind], lanes.get(event.node)];
     if (event.kind === "violation") drawViolation({ to, colour }, event, lanes);
     if (!mark || y === undefined || !event.shown) continue;
-    // One mark on another's place would not be seen.
+    // A mark at the position of another mark would be invisible.
     const [x, row] = [xOf(event.at), y + awayOf(event)];
     if (x - (taken.get(row) ?? -9) < 7) continue;
     taken.set(row, x);
@@ -332,7 +332,7 @@ function drawOverview() {
   to.strokeRect(at(view.from) + 1, 1, Math.max(4, at(view.to) - at(view.from) - 2), height - 2);
 }
 
-/** Shows this stretch of time, as far as there is one. */
+/** Shows this time range, clamped to the recording. */
 function look(from, to) {
   const length = Math.min(Math.max(to - from, 20), whole.to - whole.from);
   view.from = Math.min(Math.max(from, whole.from), whole.to - length);
@@ -340,7 +340,7 @@ function look(from, to) {
   redraw();
 }
 
-/** Draws once before the next picture, however often it is asked for. */
+/** Requests one redraw for the next animation frame, however often it is called. */
 let asked = false;
 function redraw() {
   if (asked) return;

@@ -9,7 +9,7 @@ use crate::protocol::timing;
 
 /// Checks that a transfer takes one election and no timeout: the target skips pre-vote, and voters grant their votes although they have
 /// a leader (dragonboat 1c7ebd3; etcd 36d7d43; Raft thesis, section 3.10).
-pub fn leadership_moves_in_one_election_and_no_time<S: Subject>() {
+pub fn transfer_takes_one_election_and_no_timeout<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
     let transfer = cluster.transfer(1, Some(3));
@@ -20,7 +20,7 @@ pub fn leadership_moves_in_one_election_and_no_time<S: Subject>() {
 }
 
 /// Checks that the leader refuses proposals during a transfer, and resumes if the target does not take over (hashicorp/raft#493, #581).
-pub fn a_transfer_that_fails_ends_within_an_election_timeout<S: Subject>() {
+pub fn transfer_to_dead_target_ends_within_election_timeout<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.crash(3);
     cluster.write(1);
@@ -36,7 +36,7 @@ pub fn a_transfer_that_fails_ends_within_an_election_timeout<S: Subject>() {
 }
 
 /// Checks that 100 transfers with writes in between lose no accepted write (hashicorp/raft#487, RATIS-1796).
-pub fn a_hundred_transfers_under_load_lose_nothing<S: Subject>() {
+pub fn transfers_under_load_lose_no_write<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let mut accepted = Vec::new();
     for turn in 0..100 {
@@ -57,7 +57,7 @@ pub fn a_hundred_transfers_under_load_lose_nothing<S: Subject>() {
 }
 
 /// Checks that a transfer is refused with its own reason on a follower, to a non-member, and during another transfer.
-pub fn what_cannot_be_handed_over_is_refused_in_its_own_words<S: Subject>() {
+pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let refused = cluster.transfer(2, None);
     assert!(cluster.refusal(2, refused).contains("does not lead"));
@@ -73,7 +73,7 @@ pub fn what_cannot_be_handed_over_is_refused_in_its_own_words<S: Subject>() {
 }
 
 /// Checks that a transfer to a learner is refused.
-pub fn leadership_is_not_handed_to_a_learner<S: Subject>() {
+pub fn transfer_to_learner_is_refused<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.join(4);
     cluster.change(1, &[1, 2, 3], &[4]);
@@ -83,7 +83,7 @@ pub fn leadership_is_not_handed_to_a_learner<S: Subject>() {
 }
 
 /// Checks that the target receives all committed entries before the request to take over.
-pub fn the_successor_is_brought_up_to_date_first<S: Subject>() {
+pub fn transfer_to_lagging_target_replicates_first<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write_without(1, 20, &[3]);
     let transfer = cluster.transfer(1, Some(3));
@@ -94,7 +94,7 @@ pub fn the_successor_is_brought_up_to_date_first<S: Subject>() {
 }
 
 /// Checks that a lost request to take over is resent with the next heartbeat.
-pub fn a_request_to_take_over_that_is_lost_is_repeated<S: Subject>() {
+pub fn transfer_with_lost_request_is_retried<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let transfer = cluster.transfer(1, Some(2));
     assert_eq!(cluster.take(is::<S>(Kind::TakeOver)).len(), 1);
@@ -105,7 +105,7 @@ pub fn a_request_to_take_over_that_is_lost_is_repeated<S: Subject>() {
 }
 
 /// Checks that a transfer without a target chooses a recently active voter with the longest log.
-pub fn the_best_placed_voter_takes_over_when_none_is_named<S: Subject>() {
+pub fn transfer_without_target_picks_longest_log<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write_without(1, 5, &[2]);
     let transfer = cluster.transfer(1, None);
@@ -113,3 +113,16 @@ pub fn the_best_placed_voter_takes_over_when_none_is_named<S: Subject>() {
     assert_eq!(cluster.leader(), Some(3));
     assert!(cluster.is_completed(1, transfer));
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    invalid_transfer_is_refused_with_reason as what_cannot_be_handed_over_is_refused_in_its_own_words,
+    transfer_takes_one_election_and_no_timeout as leadership_moves_in_one_election_and_no_time,
+    transfer_to_dead_target_ends_within_election_timeout as a_transfer_that_fails_ends_within_an_election_timeout,
+    transfer_to_lagging_target_replicates_first as the_successor_is_brought_up_to_date_first,
+    transfer_to_learner_is_refused as leadership_is_not_handed_to_a_learner,
+    transfer_with_lost_request_is_retried as a_request_to_take_over_that_is_lost_is_repeated,
+    transfer_without_target_picks_longest_log as the_best_placed_voter_takes_over_when_none_is_named,
+    transfers_under_load_lose_no_write as a_hundred_transfers_under_load_lose_nothing,
+};

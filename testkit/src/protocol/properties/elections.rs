@@ -6,7 +6,7 @@ use super::{Members, Subject};
 use crate::protocol::timing;
 
 /// Checks that a cluster elects a leader within one heartbeat interval after all members start, because there is no leader to wait for.
-pub fn a_cluster_that_starts_elects_a_leader_within_a_heartbeat<S: Subject>() {
+pub fn cluster_after_start_elects_within_a_heartbeat<S: Subject>() {
     let mut cluster = Members::<S>::new(3);
     for round in 1..=2 {
         cluster.run(timing().heartbeat);
@@ -16,7 +16,7 @@ pub fn a_cluster_that_starts_elects_a_leader_within_a_heartbeat<S: Subject>() {
 }
 
 /// Checks that a leader whose disk hangs is replaced, although it still sends heartbeats (hashicorp/raft#503, #683).
-pub fn a_leader_whose_disk_hangs_is_succeeded<S: Subject>() {
+pub fn leader_with_hung_disk_is_replaced<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.hung.insert(1);
     cluster.propose(1);
@@ -29,7 +29,7 @@ pub fn a_leader_whose_disk_hangs_is_succeeded<S: Subject>() {
 }
 
 /// Checks that a restarted majority does not depose a live leader whose heartbeats have not reached it yet.
-pub fn members_that_restart_together_leave_the_leader_in_office<S: Subject>() {
+pub fn restarted_majority_keeps_live_leader<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
     let round = cluster.round(1);
@@ -40,9 +40,18 @@ pub fn members_that_restart_together_leave_the_leader_in_office<S: Subject>() {
 }
 
 /// Checks that no member waits for an election timeout after all members restart.
-pub fn members_that_all_start_elect_a_leader_at_once<S: Subject>() {
+pub fn cluster_after_full_restart_elects_without_timeout<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.run(timing().heartbeat * 3);
     assert!(cluster.leader().is_some());
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    cluster_after_full_restart_elects_without_timeout as members_that_all_start_elect_a_leader_at_once,
+    cluster_after_start_elects_within_a_heartbeat as a_cluster_that_starts_elects_a_leader_within_a_heartbeat,
+    leader_with_hung_disk_is_replaced as a_leader_whose_disk_hangs_is_succeeded,
+    restarted_majority_keeps_live_leader as members_that_restart_together_leave_the_leader_in_office,
+};

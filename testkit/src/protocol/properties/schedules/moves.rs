@@ -22,7 +22,7 @@ impl<E: Engine> Schedule<E> {
     }
 
     /// Draws the receiver of a request. It is usually the leader, so that the cluster makes progress.
-    fn anyone_to_ask(&mut self) -> Option<u64> {
+    fn draw_receiver(&mut self) -> Option<u64> {
         let any = self.any_up();
         if self.random.one_in(4) { any } else { self.cluster.leader().or(any) }
     }
@@ -44,9 +44,9 @@ impl<E: Engine> Schedule<E> {
                 self.tick(id, Duration::from_millis(millis));
             }
             855..860 => self.pass_time(),
-            860..864 => self.unrest(),
+            860..864 => self.concurrent_elections(),
             864..920 => {
-                if let Some(id) = self.anyone_to_ask() {
+                if let Some(id) = self.draw_receiver() {
                     self.cluster.propose(id);
                 }
             }
@@ -115,7 +115,7 @@ impl<E: Engine> Schedule<E> {
     }
 
     /// Lets the election timeout pass without messages, so that several members start elections at the same time.
-    fn unrest(&mut self) {
+    fn concurrent_elections(&mut self) {
         if self.plan.seed.is_multiple_of(3) {
             return; // 1 in 3 schedules has no such elections
         }
@@ -140,9 +140,9 @@ impl<E: Engine> Schedule<E> {
     fn crash(&mut self, id: u64) {
         self.collect(); // outcomes from before the crash stay valid
         self.forget(id);
-        self.seen.crashes += u64::from(self.cluster.is_up(id));
+        self.stats.crashes += u64::from(self.cluster.is_up(id));
         self.cluster.crash(id);
-        self.floors.retain(|(member, _), _| *member != id);
+        self.read_index_bounds.retain(|(member, _), _| *member != id);
         if !self.happens(self.plan.odds.stay_down) {
             self.cluster.restart(id);
         }
@@ -155,12 +155,12 @@ impl<E: Engine> Schedule<E> {
     }
 
     fn begin_read(&mut self) {
-        let Some(id) = self.anyone_to_ask() else { return };
+        let Some(id) = self.draw_receiver() else { return };
         self.reads += 1;
-        self.floors.insert((id, self.reads), self.highest_commit());
+        self.read_index_bounds.insert((id, self.reads), self.highest_commit());
         if self.plan.leases {
             let at_once = self.cluster.lease_read(id, self.reads).is_some_and(|answer| answer.is_ok());
-            self.seen.reads_from_leases += u64::from(at_once && self.cluster.ids().len() > 1);
+            self.stats.reads_from_leases += u64::from(at_once && self.cluster.ids().len() > 1);
         } else {
             self.cluster.read(id, self.reads);
         }
@@ -183,7 +183,7 @@ impl<E: Engine> Schedule<E> {
             let quarters = self.random.between(1, 3);
             self.cut.extend(pairs.filter(|(from, to)| from != to && self.random.below(4) < quarters));
         }
-        self.seen.cuts += u64::from(!self.cut.is_empty());
+        self.stats.cuts += u64::from(!self.cut.is_empty());
     }
 
     fn snapshot(&mut self) {
@@ -207,7 +207,7 @@ impl<E: Engine> Schedule<E> {
         self.collect();
         self.cluster.carry_snapshot(from, to);
         if self.cluster.member_mut(to).restored.take().is_some() {
-            self.seen.snapshots_restored += 1;
+            self.stats.snapshots_restored += 1;
             self.forget(to);
         }
     }
@@ -231,7 +231,7 @@ impl<E: Engine> Schedule<E> {
                 _ => {}
             }
         }
-        if let Some(id) = self.anyone_to_ask() {
+        if let Some(id) = self.draw_receiver() {
             let change = self.cluster.change(id, &voters, &learners);
             self.admin_requests.insert(change, false);
         }
@@ -239,7 +239,7 @@ impl<E: Engine> Schedule<E> {
 
     fn transfer(&mut self) {
         let to = Some(self.any_member()).filter(|_| !self.random.one_in(3));
-        if let Some(id) = self.anyone_to_ask() {
+        if let Some(id) = self.draw_receiver() {
             let transfer = self.cluster.transfer(id, to);
             self.admin_requests.insert(transfer, false);
         }

@@ -54,7 +54,7 @@ struct Schedule<E: Engine> {
     loss: u64,
     reads: u64,
     /// For each open read, by member and read id: the highest commit index in the cluster when the read began.
-    floors: BTreeMap<(u64, u64), Index>,
+    read_index_bounds: BTreeMap<(u64, u64), Index>,
     /// The accepted proposals, each with the generation that accepted it.
     accepted: BTreeMap<ProposalId, Generation>,
     refused: BTreeSet<ProposalId>,
@@ -62,13 +62,13 @@ struct Schedule<E: Engine> {
     forgotten: BTreeSet<ProposalId>,
     /// The membership changes and leadership transfers, and whether each has ended.
     admin_requests: BTreeMap<ProposalId, bool>,
-    seen: Seen,
+    stats: Stats,
 }
 
 /// Counters of the events in one schedule or in all schedules.
 #[derive(Default, Debug)]
-struct Seen {
-    laws: u64,
+struct Stats {
+    invariants: u64,
     crashes: u64,
     cuts: u64,
     rounds: u64,
@@ -104,12 +104,12 @@ impl<E: Engine> Schedule<E> {
             cut: BTreeSet::new(),
             loss: [0, 20, 100, 300][seed as usize / 3 % 4],
             reads: 0,
-            floors: BTreeMap::new(),
+            read_index_bounds: BTreeMap::new(),
             accepted: BTreeMap::new(),
             refused: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             admin_requests: BTreeMap::new(),
-            seen: Seen::default(),
+            stats: Stats::default(),
         }
     }
 
@@ -123,16 +123,16 @@ impl<E: Engine> Schedule<E> {
                     (Some(_), Outcome::Accepted(_)) => {}
                     (Some(has_ended), _) => {
                         assert!(!std::mem::replace(has_ended, true), "seed {seed}: {proposal:?} ends once");
-                        self.seen.admin_requests_done += u64::from(outcome == Outcome::Completed);
+                        self.stats.admin_requests_done += u64::from(outcome == Outcome::Completed);
                     }
                     (None, Outcome::Accepted(at)) => drop(self.accepted.insert(proposal, at)),
                     (None, _) => drop(self.refused.insert(proposal)),
                 }
             }
             for (read, answer) in member.reads.drain(..) {
-                let floor = self.floors.remove(&(*id, read.0)).expect("a read is answered once");
+                let floor = self.read_index_bounds.remove(&(*id, read.0)).expect("a read is answered once");
                 if let Ok(index) = answer {
-                    self.seen.reads += 1;
+                    self.stats.reads += 1;
                     assert!(index >= floor, "seed {seed}: node {id} reads at {index}, below {floor}");
                 }
             }
@@ -163,13 +163,13 @@ impl<E: Engine> Schedule<E> {
         }
         let leader = self.leader().unwrap_or_else(|| panic!("seed {}: no leader", self.plan.seed));
         self.cluster.propose(leader);
-        self.floors.insert((leader, u64::MAX), self.highest_commit());
+        self.read_index_bounds.insert((leader, u64::MAX), self.highest_commit());
         self.cluster.read(leader, u64::MAX);
         self.cluster.run(timing().heartbeat * 5);
         self.collect();
-        let standings = self.cluster.ids().into_iter().map(|id| self.cluster.engine(id).standing());
-        let standings: Vec<_> = standings.collect();
-        assert!(self.has_converged(), "seed {}: the logs do not converge: {standings:?}", self.plan.seed);
+        let statuses = self.cluster.ids().into_iter().map(|id| self.cluster.engine(id).standing());
+        let statuses: Vec<_> = statuses.collect();
+        assert!(self.has_converged(), "seed {}: the logs do not converge: {statuses:?}", self.plan.seed);
     }
 
     /// Returns the leader, or node 1 for a leaderless engine.
@@ -183,13 +183,13 @@ impl<E: Engine> Schedule<E> {
             let engine = self.cluster.engine(leader);
             (engine.standing(), engine.membership())
         };
-        let mut standings = membership.members().map(|node| self.cluster.engine(node.0).standing());
+        let mut statuses = membership.members().map(|node| self.cluster.engine(node.0).standing());
         !membership.is_joint()
-            && standings.all(|standing| {
-                let follows = !E::CAPABILITIES.leader || standing.leader == leading.leader;
+            && statuses.all(|status| {
+                let follows = !E::CAPABILITIES.leader || status.leader == leading.leader;
                 // With holes, values that no member reported may remain above the last slot.
-                let ends_alike = E::CAPABILITIES.holes || standing.last == leading.last;
-                let agrees = (standing.commit, standing.generation) == (leading.last, leading.generation);
+                let ends_alike = E::CAPABILITIES.holes || status.last == leading.last;
+                let agrees = (status.commit, status.generation) == (leading.last, leading.generation);
                 follows && ends_alike && agrees
             })
     }
@@ -217,7 +217,7 @@ impl<E: Engine> Schedule<E> {
             let keeps = later.all(|(_, entry)| entry.generation >= *generation);
             assert!(keeps, "seed {seed}: {generation} was settled at {commit}");
         }
-        assert!(self.floors.is_empty(), "seed {seed}: reads are left hanging");
+        assert!(self.read_index_bounds.is_empty(), "seed {seed}: reads are left hanging");
     }
 }
 
@@ -234,8 +234,8 @@ fn is_joint(entry: &Entry) -> bool {
 }
 
 /// Runs all random schedules, and panics if a check fails. `draw` returns the engine options for each schedule.
-pub fn keep_every_law<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Options) {
-    let mut total = Seen::default();
+pub fn check_all_properties<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Options) {
+    let mut total = Stats::default();
     for seed in seeds_or(SEEDS) {
         let mut schedule = Schedule::<E>::new(seed, odds, &draw);
         for _ in 0..MOVES {
@@ -243,17 +243,17 @@ pub fn keep_every_law<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Options) 
         }
         schedule.heal();
         schedule.check_outcomes();
-        let Schedule { cluster, seen, .. } = schedule;
-        total.laws += cluster.laws;
-        total.crashes += seen.crashes;
-        total.cuts += seen.cuts;
+        let Schedule { cluster, stats, .. } = schedule;
+        total.invariants += cluster.laws;
+        total.crashes += stats.crashes;
+        total.cuts += stats.cuts;
         let rounds = cluster.proposed.keys().map(|(_, generation)| generation.round);
         total.rounds += rounds.max().unwrap_or_default();
         total.committed += cluster.committed.len();
-        total.reads += seen.reads;
-        total.reads_from_leases += seen.reads_from_leases;
-        total.snapshots_restored += seen.snapshots_restored;
-        total.admin_requests_done += seen.admin_requests_done;
+        total.reads += stats.reads;
+        total.reads_from_leases += stats.reads_from_leases;
+        total.snapshots_restored += stats.snapshots_restored;
+        total.admin_requests_done += stats.admin_requests_done;
         total.joint_memberships += cluster.committed.values().filter(|entry| is_joint(entry)).count();
     }
     println!("engine {}, seeds {:?}: {total:?}", E::NAME, seeds_or(SEEDS));
@@ -264,3 +264,7 @@ pub fn keep_every_law<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Options) 
     assert!(!can.leadership_transfer || total.admin_requests_done > 0, "{total:?}");
     assert!(!can.membership_change || total.joint_memberships > 0, "{total:?}");
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::check_all_properties as keep_every_law;

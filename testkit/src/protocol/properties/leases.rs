@@ -17,7 +17,7 @@ fn leased<S: Subject>() -> Members<S> {
 }
 
 /// Checks that the leader serves a lease read without sending a message, and that a follower refuses it.
-pub fn a_lease_answers_at_once_and_without_a_message<S: Subject>() {
+pub fn lease_read_on_leader_needs_no_message<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.write(1);
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(2)));
@@ -26,7 +26,7 @@ pub fn a_lease_answers_at_once_and_without_a_message<S: Subject>() {
 }
 
 /// Checks that a lease starts when the heartbeats are sent, is shortened by the drift bound, and is renewed by responses (Raft thesis, section 6.4.1).
-pub fn a_lease_ends_an_election_timeout_less_drift_after_its_round_began<S: Subject>() {
+pub fn lease_expires_after_election_timeout_minus_drift<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.advance(1, timing().election_timeout_min * 899 / 1000);
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
@@ -39,7 +39,7 @@ pub fn a_lease_ends_an_election_timeout_less_drift_after_its_round_began<S: Subj
 }
 
 /// Checks that a late heartbeat response does not extend the lease, which starts when the heartbeat is sent (tikv#964, jraft#24).
-pub fn a_late_answer_does_not_prolong_a_lease<S: Subject>() {
+pub fn lease_after_late_response_is_not_extended<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.fire(1);
     cluster.deliver_only(|packet| packet.to != 1);
@@ -50,7 +50,7 @@ pub fn a_late_answer_does_not_prolong_a_lease<S: Subject>() {
 }
 
 /// Checks that a leader that was paused beyond its lease, and replaced meanwhile, serves no lease read (tikv#964).
-pub fn a_paused_leader_finds_its_lease_ended<S: Subject>() {
+pub fn lease_of_paused_leader_expires<S: Subject>() {
     let mut cluster = leased::<S>();
     (1..=3).for_each(|id| cluster.advance(id, 2 * timing().election_timeout_max));
     cluster.fire(2);
@@ -61,3 +61,12 @@ pub fn a_paused_leader_finds_its_lease_ended<S: Subject>() {
     cluster.run(Duration::from_secs(1));
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    lease_after_late_response_is_not_extended as a_late_answer_does_not_prolong_a_lease,
+    lease_expires_after_election_timeout_minus_drift as a_lease_ends_an_election_timeout_less_drift_after_its_round_began,
+    lease_of_paused_leader_expires as a_paused_leader_finds_its_lease_ended,
+    lease_read_on_leader_needs_no_message as a_lease_answers_at_once_and_without_a_message,
+};

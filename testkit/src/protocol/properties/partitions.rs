@@ -8,7 +8,7 @@ use crate::protocol::{Links, one_timeout, timing, two_timeouts};
 
 /// Checks the quorum-loss scenario, in which all members reach only one hub. With 3 members, the leader and the hub are a quorum. With 5,
 /// only the hub reaches a quorum, and it is elected once the old leader has stepped down.
-pub fn the_hub_comes_to_lead_when_everyone_reaches_only_it<S: Subject>() {
+pub fn star_topology_has_stable_leader<S: Subject>() {
     for count in [3, 5] {
         for mut cluster in Members::<S>::many(count) {
             cluster.elect(2);
@@ -26,7 +26,7 @@ pub fn the_hub_comes_to_lead_when_everyone_reaches_only_it<S: Subject>() {
 
 /// Checks the chained scenario, in which each member reaches only its neighbours, and the leader is at one end. With 3 members, the leader
 /// and its neighbour are a quorum. With 5, node 4 is elected: it is the only member with a quorum whose neighbours have no leader.
-pub fn in_a_chain_somebody_leads_and_leadership_does_not_bounce<S: Subject>() {
+pub fn chain_topology_has_stable_leader<S: Subject>() {
     for count in [3, 5] {
         for mut cluster in Members::<S>::many(count) {
             cluster.elect(1);
@@ -44,3 +44,10 @@ pub fn in_a_chain_somebody_leads_and_leadership_does_not_bounce<S: Subject>() {
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    chain_topology_has_stable_leader as in_a_chain_somebody_leads_and_leadership_does_not_bounce,
+    star_topology_has_stable_leader as the_hub_comes_to_lead_when_everyone_reaches_only_it,
+};

@@ -18,7 +18,7 @@ const KEPT_FRAMES_MAX: usize = 4;
 /// A fault of one replica. The replica's host and the other groups on that host keep working.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
-pub enum Hindrance {
+pub enum ReplicaFault {
     /// The replica's log cannot be opened, so the replica cannot start. A running replica is not affected.
     Absent,
     /// The replica's incoming frames are dropped. Its outgoing frames and the host heartbeats are delivered.
@@ -30,7 +30,7 @@ pub enum Hindrance {
 /// Counters of the effects that [`ReplicaFaults`] had in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
-pub struct Tally {
+pub struct ReplicaFaultCounts {
     /// Failed starts of an [absent](ReplicaFault::Absent) replica whose log exists on the disk.
     pub refused_starts: u64,
     /// Frames dropped by [`ReplicaFault::Deaf`].
@@ -54,39 +54,39 @@ pub(super) struct Work {
 }
 
 /// A group, a sender and a receiver.
-type Way = (GroupId, NodeId, NodeId);
+type GroupLink = (GroupId, NodeId, NodeId);
 
 #[derive(Default)]
 pub(super) struct State {
-    until: BTreeMap<(NodeId, Hindrance, GroupId), Duration>,
-    pub(super) tally: Tally,
+    until: BTreeMap<(NodeId, ReplicaFault, GroupId), Duration>,
+    pub(super) counts: ReplicaFaultCounts,
     pub(super) work: BTreeMap<NodeId, Work>,
-    echo_delay_max: Option<Duration>,
-    recent: BTreeMap<Way, VecDeque<Frame>>,
+    replay_delay_max: Option<Duration>,
+    recent: BTreeMap<GroupLink, VecDeque<Frame>>,
     /// The last frames from and to each removed replica.
-    earlier_lives: BTreeMap<(NodeId, GroupId), Vec<(Way, Frame)>>,
+    removed_replicas: BTreeMap<(NodeId, GroupId), Vec<(GroupLink, Frame)>>,
 }
 
 /// A shared handle to the faults of all replicas of a simulation. The faults apply to hosts whose storage and transport are
 /// [wrapped](Self::wrap). Wrapping does not change a run until a fault is set. A fault ends at its own time, not with the recovery phase.
 #[derive(Clone, Default)]
-pub struct Hindrances(pub(super) Shared<State>);
+pub struct ReplicaFaults(pub(super) Shared<State>);
 
-impl Hindrances {
+impl ReplicaFaults {
     /// Sets a fault of a replica until the [time](super::Simulation::now) `until`. The fault survives restarts.
-    pub fn set(&self, node: NodeId, group: GroupId, hindrance: Hindrance, until: Duration) {
-        self.0.lock().until.insert((node, hindrance, group), until);
+    pub fn set(&self, node: NodeId, group: GroupId, fault: ReplicaFault, until: Duration) {
+        self.0.lock().until.insert((node, fault, group), until);
     }
 
     /// Enables the replay of stale frames. When a replica starts on a disk from which an earlier replica of its group was removed, the last
     /// frames from and to the earlier replica arrive again within `delay_max`.
-    pub fn echo_within(&self, delay_max: Duration) {
-        self.0.lock().echo_delay_max = Some(delay_max);
+    pub fn replay_within(&self, delay_max: Duration) {
+        self.0.lock().replay_delay_max = Some(delay_max);
     }
 
     /// Returns the counters so far.
-    pub fn tally(&self) -> Tally {
-        self.0.lock().tally
+    pub fn counts(&self) -> ReplicaFaultCounts {
+        self.0.lock().counts
     }
 
     /// Returns the number of groups with a write in flight in a machine's latest process.
@@ -102,18 +102,18 @@ impl Hindrances {
 
 impl State {
     /// Returns the end of a fault, if the fault is active.
-    pub(super) fn end_of(&self, hindrance: Hindrance, at: &Process, group: GroupId) -> Option<Duration> {
-        self.until.get(&(at.id(), hindrance, group)).copied().filter(|until| at.now() < *until)
+    pub(super) fn end_of(&self, fault: ReplicaFault, at: &Process, group: GroupId) -> Option<Duration> {
+        self.until.get(&(at.id(), fault, group)).copied().filter(|until| at.now() < *until)
     }
 
     /// Filters an incoming frame, and keeps it for replay. Returns the part that the process receives.
     pub(super) fn admit(&mut self, from: NodeId, at: &Process, mut frame: Frame) -> Option<Frame> {
-        if self.until.is_empty() && self.echo_delay_max.is_none() {
+        if self.until.is_empty() && self.replay_delay_max.is_none() {
             return Some(frame);
         }
         for group in bundle::groups(&frame) {
-            if self.end_of(Hindrance::Deaf, at, group).is_some() {
-                self.tally.untaken_frames += 1;
+            if self.end_of(ReplicaFault::Deaf, at, group).is_some() {
+                self.counts.untaken_frames += 1;
                 frame = bundle::without(group, frame)?;
             } else {
                 let recent = self.recent.entry((group, from, at.id())).or_default();
@@ -126,29 +126,29 @@ impl State {
 
     /// Saves the last frames from and to a replica that is being removed.
     pub(super) fn keep_last_frames(&mut self, node: NodeId, group: GroupId) {
-        let ways =
+        let links =
             self.recent.iter().filter(|((of, from, to), _)| *of == group && [from, to].contains(&&node));
-        let frames = ways.flat_map(|(way, frames)| frames.iter().map(|frame| (*way, frame.clone())));
-        self.earlier_lives.insert((node, group), frames.collect());
+        let frames = links.flat_map(|(link, frames)| frames.iter().map(|frame| (*link, frame.clone())));
+        self.removed_replicas.insert((node, group), frames.collect());
     }
 
     /// Schedules the replay of the frames that were saved for the predecessor of a starting replica.
-    pub(super) fn echo(&mut self, at: &Process, group: GroupId) {
-        let frames = self.earlier_lives.remove(&(at.id(), group));
-        let Some((frames, delay_max)) = frames.zip(self.echo_delay_max) else { return };
-        let mut chance = at.random("echoes").stream("before", self.tally.echoes);
+    pub(super) fn replay(&mut self, at: &Process, group: GroupId) {
+        let frames = self.removed_replicas.remove(&(at.id(), group));
+        let Some((frames, delay_max)) = frames.zip(self.replay_delay_max) else { return };
+        let mut rng = at.random("echoes").stream("before", self.counts.echoes);
         for ((_, from, to), frame) in frames {
-            self.tally.echoes += 1;
+            self.counts.echoes += 1;
             at.scheduler
                 .lock()
                 .queue
-                .schedule_in(skewed(&mut chance, delay_max), Packet::injected(from, to, frame).into());
+                .schedule_in(skewed(&mut rng, delay_max), Packet::injected(from, to, frame).into());
         }
     }
 }
 
-impl fmt::Debug for Hindrances {
+impl fmt::Debug for ReplicaFaults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hindrances").field("tally", &self.tally()).finish_non_exhaustive()
+        f.debug_struct("Hindrances").field("tally", &self.counts()).finish_non_exhaustive()
     }
 }

@@ -17,7 +17,7 @@ fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
 }
 
 /// Checks that the leader resets a member's match index when the membership records another disk for that member.
-pub fn nothing_known_of_a_member_holds_on_another_disk<S: Subject>() {
+pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
     let on_disk = |store| cluster.founders.clone().with_store(NodeId(3), StoreId(store)).expect("a member");
@@ -32,27 +32,27 @@ pub fn nothing_known_of_a_member_holds_on_another_disk<S: Subject>() {
 }
 
 /// Checks that a new voter that cannot catch up delays no commit, and that the change is undone on all members (Raft thesis, section 4.2.1).
-pub fn a_newcomer_that_never_catches_up_does_not_become_a_voter<S: Subject>() {
+pub fn new_member_never_catching_up_is_not_promoted<S: Subject>() {
     let long = Duration::from_secs(3);
     for mut cluster in led::<S>(1).chain(led::<S>(3)) {
         let old = cluster.ids();
-        let newcomer = old.len() as u64 + 1;
-        let wished: Vec<u64> = (1..=newcomer).collect();
-        cluster.join(newcomer);
-        let change = cluster.change(1, &wished, &[]);
+        let new_member = old.len() as u64 + 1;
+        let requested: Vec<u64> = (1..=new_member).collect();
+        cluster.join(new_member);
+        let change = cluster.change(1, &requested, &[]);
         cluster.propose(1);
-        cluster.run_without(long, &[newcomer]);
+        cluster.run_without(long, &[new_member]);
         assert_eq!(cluster.commit(1), cluster.last(1), "the others decide");
         let membership = cluster.engine(1).membership();
-        assert_eq!((cluster.voters(1), membership.learners()), (old.clone(), &[NodeId(newcomer)][..]));
-        cluster.run_without((6 * timing().election_timeout_max).saturating_sub(long), &[newcomer]);
-        let refusal = Refusal::NotCaughtUp(NodeId(newcomer));
+        assert_eq!((cluster.voters(1), membership.learners()), (old.clone(), &[NodeId(new_member)][..]));
+        cluster.run_without((6 * timing().election_timeout_max).saturating_sub(long), &[new_member]);
+        let refusal = Refusal::NotCaughtUp(NodeId(new_member));
         assert_eq!(cluster.outcomes(1, change)[1..], [Outcome::Refused(refusal)]);
         assert_eq!(cluster.engine(1).membership(), &cluster.founders, "it is no learner any more either");
-        cluster.run_without(2 * timing().heartbeat, &[newcomer]);
+        cluster.run_without(2 * timing().heartbeat, &[new_member]);
         let is_undone = |id: &u64| cluster.engine(*id).membership().has_same_members(&cluster.founders);
         assert!(old.iter().all(is_undone), "followers drop it, too");
-        let again = cluster.change(1, &wished, &[]);
+        let again = cluster.change(1, &requested, &[]);
         cluster.run(long);
         assert!(cluster.is_completed(1, again));
     }
@@ -60,13 +60,13 @@ pub fn a_newcomer_that_never_catches_up_does_not_become_a_voter<S: Subject>() {
 
 /// Checks that the removal of the leader completes only after another member has started an election. An operator may then shut the
 /// removed leader down immediately, and no member waits for a timeout (Raft thesis, section 4.2.2).
-pub fn a_leader_is_removed_only_once_another_stands_for_election<S: Subject>() {
+pub fn leader_removal_completes_after_successor_campaigns<S: Subject>() {
     // With holes, the new voters report their durable chosen prefix in heartbeat responses, so time must pass.
-    let between_turns = Duration::from_millis(if S::Engine::CAPABILITIES.holes { 5 } else { 0 });
+    let between_rounds = Duration::from_millis(if S::Engine::CAPABILITIES.holes { 5 } else { 0 });
     for mut cluster in led::<S>(3) {
         cluster.write(1);
         let removal = cluster.change(1, &[2, 3], &[]);
-        cluster.turn_until_completed(1, removal, between_turns);
+        cluster.turn_until_completed(1, removal, between_rounds);
         cluster.crash(1);
         cluster.settle_without(&[1]);
         assert!(matches!(cluster.leader(), Some(2 | 3)), "no clock has moved");
@@ -74,7 +74,7 @@ pub fn a_leader_is_removed_only_once_another_stands_for_election<S: Subject>() {
 }
 
 /// Checks that each invalid membership change is refused with its own reason.
-pub fn what_cannot_be_changed_is_refused_in_its_own_words<S: Subject>() {
+pub fn invalid_change_is_refused_with_reason<S: Subject>() {
     let refusal = |cluster: &mut Members<S>, id, membership| {
         let change = cluster.change_to(id, membership);
         cluster.refusal(id, change)
@@ -96,3 +96,12 @@ pub fn what_cannot_be_changed_is_refused_in_its_own_words<S: Subject>() {
         assert!(cluster.is_completed(1, change));
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    invalid_change_is_refused_with_reason as what_cannot_be_changed_is_refused_in_its_own_words,
+    leader_removal_completes_after_successor_campaigns as a_leader_is_removed_only_once_another_stands_for_election,
+    member_with_new_disk_has_its_progress_reset as nothing_known_of_a_member_holds_on_another_disk,
+    new_member_never_catching_up_is_not_promoted as a_newcomer_that_never_catches_up_does_not_become_a_voter,
+};

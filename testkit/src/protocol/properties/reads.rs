@@ -6,7 +6,7 @@ use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;
 
 /// Checks that the leader serves a read only after a quorum has responded to a heartbeat sent after the read began. A follower refuses the read.
-pub fn a_read_is_answered_once_a_quorum_has_answered_after_it_began<S: Subject>() {
+pub fn read_waits_for_quorum_contacted_after_it_began<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
     cluster.fire(1);
@@ -14,7 +14,7 @@ pub fn a_read_is_answered_once_a_quorum_has_answered_after_it_began<S: Subject>(
     let earlier = cluster.take(is::<S>(Kind::Heard));
     cluster.read(1, 1);
     earlier.iter().for_each(|packet| cluster.deliver(packet));
-    assert_eq!(cluster.answer(1, 1), None, "answers to what left before say nothing");
+    assert_eq!(cluster.answer(1, 1), None, "responses to earlier heartbeats must not confirm the read");
     cluster.settle_without(&[3]);
     assert_eq!(cluster.answer(1, 1), Some(Ok(2)));
     cluster.read(2, 2);
@@ -22,7 +22,7 @@ pub fn a_read_is_answered_once_a_quorum_has_answered_after_it_began<S: Subject>(
 }
 
 /// Checks that a lease read falls back to a quorum read if leases are disabled.
-pub fn without_a_lease_a_lease_read_is_a_read<S: Subject>() {
+pub fn lease_read_without_leases_asks_a_quorum<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     assert_eq!(cluster.lease_read(1, 1), None, "a quorum has yet to confirm");
     cluster.settle();
@@ -47,7 +47,7 @@ pub fn reads_share_rounds<S: Subject>() {
 
 /// Checks that a read on a new leader waits until the leader's first entry is committed. Until then the leader does not know the commit
 /// index (etcd#7331; tsoracle #209, #224; Raft thesis, section 6.4).
-pub fn a_new_leader_answers_reads_once_its_first_entry_is_committed<S: Subject>() {
+pub fn read_on_new_leader_waits_for_first_commit<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
     cluster.crash(1);
@@ -67,7 +67,7 @@ pub fn a_new_leader_answers_reads_once_its_first_entry_is_committed<S: Subject>(
 }
 
 /// Checks that a partitioned leader serves no read from its local state (a bug in omnipaxos before 0.2.4).
-pub fn a_leader_that_was_cut_off_answers_nothing<S: Subject>() {
+pub fn read_on_partitioned_leader_is_refused<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write(1);
     cluster.run_without(timing().election_timeout_min / 2, &[1]);
@@ -77,3 +77,12 @@ pub fn a_leader_that_was_cut_off_answers_nothing<S: Subject>() {
     cluster.run_without(timing().election_timeout_max * 2, &[1]);
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    lease_read_without_leases_asks_a_quorum as without_a_lease_a_lease_read_is_a_read,
+    read_on_new_leader_waits_for_first_commit as a_new_leader_answers_reads_once_its_first_entry_is_committed,
+    read_on_partitioned_leader_is_refused as a_leader_that_was_cut_off_answers_nothing,
+    read_waits_for_quorum_contacted_after_it_began as a_read_is_answered_once_a_quorum_has_answered_after_it_began,
+};

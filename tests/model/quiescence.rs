@@ -10,31 +10,31 @@ use testkit::protocol::{Cluster, Packet, timing, voters};
 #[derive(Clone, Copy, Debug)]
 enum Move {
     /// Time advances, and no engine gets a tick.
-    Rest,
+    Idle,
     /// This member receives host heartbeats from all other members.
-    Pulses(u64),
+    HostHeartbeats(u64),
     /// Time advances to the deadline of the first member, and only that member gets a tick. The second member is partitioned.
     Wake(u64, Option<u64>),
     /// Node 3 restarts, and gets the heartbeat with which node 1 quiesced, as in a full resync.
-    Roll,
+    FullResync,
 }
 
 const MOVES: [Move; 8] = [
-    Move::Rest,
-    Move::Pulses(1),
-    Move::Pulses(3),
+    Move::Idle,
+    Move::HostHeartbeats(1),
+    Move::HostHeartbeats(3),
     Move::Wake(1, None),
     Move::Wake(1, Some(2)),
     Move::Wake(2, Some(1)),
     Move::Wake(3, Some(1)),
-    Move::Roll,
+    Move::FullResync,
 ];
 
 fn make<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, made: Move) {
     let pass = |cluster: &mut Cluster<E>, time| (1..=3).for_each(|id| cluster.advance(id, time));
     match made {
-        Move::Rest => pass(cluster, timing().election_timeout_min * 11 / 20),
-        Move::Pulses(id) => {
+        Move::Idle => pass(cluster, timing().election_timeout_min * 11 / 20),
+        Move::HostHeartbeats(id) => {
             let member = cluster.member_mut(id);
             let (now, engine) = (member.now, member.engine.as_mut().expect("it runs"));
             (1..=3).filter(|other| *other != id).for_each(|other| engine.hear_pulse(NodeId(other), now));
@@ -45,7 +45,7 @@ fn make<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, mad
             cluster.step(id, quorate::Event::Tick);
             cluster.settle_without(cut_off.as_slice());
         }
-        Move::Roll => {
+        Move::FullResync => {
             cluster.restart(3);
             cluster.deliver(heartbeat);
         }
@@ -94,10 +94,10 @@ pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
     let heartbeat = Packet { from: 1, to: 3, message, entries: Vec::new() };
     let [states, leased, rivals] = visit(&cluster, &heartbeat, &mut Vec::new(), moves);
     println!(
-        "engine {}, rest: {states} states within {moves} moves, {leased} with a lease, {rivals} with two leaders",
+        "engine {}, quiescence: {states} states within {moves} moves, {leased} with a lease, {rivals} with two leaders",
         E::NAME
     );
-    assert!(leased > 0 && rivals > 0, "it has not seen what matters");
+    assert!(leased > 0 && rivals > 0, "the search visited no state with a lease or with 2 leaders");
 }
 
 /// Returns the search depth, which `QUORATE_MOVES` overrides.
@@ -112,12 +112,12 @@ pub(crate) fn on_raft(moves: u32) {
 
 #[cfg(feature = "raft")]
 #[test]
-fn no_lease_of_raft_outlasts_its_leader() {
+fn raft_lease_under_quiescence_is_safe() {
     on_raft(moves());
 }
 
 #[cfg(feature = "multi-paxos")]
 #[test]
-fn no_lease_of_multi_paxos_outlasts_its_leader() {
+fn multi_paxos_lease_under_quiescence_is_safe() {
     search::<quorate::MultiPaxos>(quorate::MultiPaxosConfig::default().lease_drift_ppm_max(Some(0)), moves());
 }

@@ -12,18 +12,18 @@ pub(super) const NAME: &str = "outsiders";
 
 /// Tracks which wiped members have been added again.
 #[derive(Debug, Default)]
-pub(super) struct Outsiders {
+pub(super) struct WipedMembers {
     added: BTreeSet<NodeId>,
 }
 
-impl Outsiders {
+impl WipedMembers {
     /// Returns whether `member` has lost its disk and has not been added again.
     pub(super) fn has<E: Engine>(&self, member: &Member<E>) -> bool {
         member.wiped && !self.added.contains(&member.id)
     }
 
     /// Notes the wiped members that the membership of the member at position `at` has added again.
-    pub(super) fn look<E: Engine>(&mut self, members: &[Member<E>], at: usize) {
+    pub(super) fn note_additions<E: Engine>(&mut self, members: &[Member<E>], at: usize) {
         let Some(engine) = members[at].engine().filter(|_| !self.has(&members[at])) else { return };
         let membership = engine.membership();
         // A member's own disk is not recorded during the bootstrap, or while that member is being added again.

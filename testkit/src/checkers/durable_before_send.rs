@@ -16,8 +16,8 @@ pub(super) fn stepped<E: Engine>(
     began_to_lead: bool,
 ) -> Result<u64, Violation> {
     let Some(engine) = members[at].engine() else { return Ok(0) };
-    let standing = engine.standing();
-    if standing.role != Role::Leader {
+    let status = engine.standing();
+    if status.role != Role::Leader {
         return Ok(0);
     }
     if began_to_lead {
@@ -37,8 +37,8 @@ pub(super) fn stepped<E: Engine>(
 /// Checks that a quorum would still know the leader's round after a power loss on all nodes, so that no other member could win that round.
 /// The quorum is of the voters of the entries that the leader has proposed so far, except entries that some member knows to be chosen.
 fn votes_are_durable<E: Engine>(memberships: &Memberships, members: &[Member<E>], at: usize) -> Checked {
-    let Some(standing) = members[at].engine().map(Engine::standing) else { return Ok(()) };
-    let (round, last) = (standing.generation.round, standing.last);
+    let Some(status) = members[at].engine().map(Engine::standing) else { return Ok(()) };
+    let (round, last) = (status.generation.round, status.last);
     let known = members.iter().filter_map(|member| Some(member.engine()?.standing().commit)).max();
     let proposed = [known.unwrap_or_default().next().min(last), last];
     let remembers =

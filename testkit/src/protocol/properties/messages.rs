@@ -16,7 +16,7 @@ pub fn encode(message: &impl Message) -> Bytes {
 /// kind, the subject of the message, and the fields in order, little-endian.
 ///
 /// A failure means that old and new builds can no longer communicate. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
-pub fn are_held<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str]) {
+pub fn assert_golden_bytes<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str]) {
     assert_eq!(PROTOCOL_VERSION, 1, "these bytes are those of version 1");
     let bytes: Vec<_> = messages.iter().map(|message| format!("{:x}", encode(message))).collect();
     let golden: Vec<String> = golden.iter().map(|bytes| bytes.split_whitespace().collect()).collect();
@@ -31,7 +31,7 @@ pub fn are_held<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str])
 
 /// Asserts that each message round-trips, and that truncated input and trailing bytes are rejected. Input with 1 changed byte must be
 /// rejected, or decode to a message that encodes to the same input.
-pub fn are_told_from_others<M: Message + PartialEq + Debug>(messages: &[M]) {
+pub fn assert_strict_decoding<M: Message + PartialEq + Debug>(messages: &[M]) {
     for message in messages {
         let bytes = encode(message);
         assert_eq!(M::decode(bytes.clone()).as_ref(), Ok(message));
@@ -51,3 +51,7 @@ pub fn are_told_from_others<M: Message + PartialEq + Debug>(messages: &[M]) {
         }
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{assert_golden_bytes as are_held, assert_strict_decoding as are_told_from_others};

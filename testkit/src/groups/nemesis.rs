@@ -7,8 +7,8 @@ use consensus_api::{Engine, GroupId};
 use node::ReadLevel;
 
 use super::cluster::Cluster;
-use super::law::Law;
 use super::plan::{Plan, one_of};
+use super::property::Property;
 use crate::Random;
 use crate::hosts::{Disk, Fault};
 use crate::recording::Recording;
@@ -30,7 +30,7 @@ pub struct Report {
 #[non_exhaustive]
 pub struct Failed {
     /// The violated property, or `None` after a panic.
-    pub law: Option<Law>,
+    pub law: Option<Property>,
     /// The group in which the property was violated, if the violation concerns a single group.
     pub group: Option<GroupId>,
     /// The seed, the observed state, and the last lines of the journal.
@@ -72,32 +72,33 @@ const LASTING_TIMEOUTS: u32 = 4;
 
 /// A period of constant load on one group.
 #[derive(Clone, Copy, Default)]
-struct Stretch {
+struct LoadPeriod {
     until: Duration,
     /// The clients send a request in 1 of this many rounds. 0 means that the group is idle.
     odds: u64,
     padding_bytes_max: u64,
 }
 
-impl Stretch {
-    fn drawn(now: Duration, chance: &mut Random) -> Self {
-        let (odds, millis_max) = one_of(chance, [(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
-        let until = now + Duration::from_millis(chance.below(millis_max));
-        Self { until, odds, padding_bytes_max: one_of(chance, [8, 300, 3000]) }
+impl LoadPeriod {
+    fn drawn(now: Duration, rng: &mut Random) -> Self {
+        let (odds, millis_max) = one_of(rng, [(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
+        let until = now + Duration::from_millis(rng.below(millis_max));
+        Self { until, odds, padding_bytes_max: one_of(rng, [8, 300, 3000]) }
     }
 }
 
 impl<E: Engine> Cluster<E> {
     fn run_plan(&mut self) -> Result<Report, Failed> {
         let ran = node::caught(|| {
-            self.storm();
+            self.run_fault_phase();
             self.finish();
         });
         let (digest, simulated) = (self.simulation.digest(), self.simulation.now());
-        let record = self.record.lock();
-        let (law, group) = (record.breach.as_ref().map(|(law, _)| *law), record.breach_group);
-        ran.map(|()| Report { digest, simulated, counts: record.counts.clone() }).map_err(|what| Failed {
-            law,
+        let state = self.state.lock();
+        let (property, group) =
+            (state.violation.as_ref().map(|(property, _)| *property), state.violation_group);
+        ran.map(|()| Report { digest, simulated, counts: state.counts.clone() }).map_err(|what| Failed {
+            law: property,
             group,
             what,
         })
@@ -107,27 +108,27 @@ impl<E: Engine> Cluster<E> {
     ///
     /// Each group's clients and each fault have their own random stream. Removing a group or skipping a fault thus changes neither the
     /// load on the other groups nor the times of the other faults, which lets [`shrink`](super::shrink) keep a failure.
-    fn storm(&mut self) {
+    fn run_fault_phase(&mut self) {
         let root = Random::new(self.plan.setup.seed);
         let (rounds, faults) = (&mut root.stream("rounds", 0), &mut root.stream("storm", 0));
-        let mut loads = BTreeMap::<GroupId, (Stretch, Random)>::new();
+        let mut loads = BTreeMap::<GroupId, (LoadPeriod, Random)>::new();
         let mut fault_at = Duration::from_millis(faults.below(3000));
         while self.simulation.now() < self.plan.duration {
             let now = self.simulation.now();
             for group in self.groups() {
-                let new_load = || (Stretch::default(), root.stream("clients", group.0.into()));
-                let (stretch, clients) = loads.entry(group).or_insert_with(new_load);
-                if stretch.until <= now {
-                    *stretch = Stretch::drawn(now, clients);
+                let new_load = || (LoadPeriod::default(), root.stream("clients", group.0.into()));
+                let (period, clients) = loads.entry(group).or_insert_with(new_load);
+                if period.until <= now {
+                    *period = LoadPeriod::drawn(now, clients);
                 }
-                if clients.one_in(stretch.odds) {
-                    self.request(group, *stretch, clients);
+                if clients.one_in(period.odds) {
+                    self.request(group, *period, clients);
                 }
             }
             if fault_at <= now {
                 let lasts = faults.one_in(LASTING_ONE_IN);
-                if let Some(mut chance) = self.simulation.admit_fault(faults) {
-                    self.strike(lasts, &mut chance);
+                if let Some(mut rng) = self.simulation.admit_fault(faults) {
+                    self.inject_random_fault(lasts, &mut rng);
                 }
                 // Some faults follow each other closely.
                 let micros =
@@ -135,8 +136,8 @@ impl<E: Engine> Cluster<E> {
                 fault_at =
                     now + if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
                 if lasts && faults.one_in(2) {
-                    let idle = Stretch { until: now + self.timeout * 3 / 2, ..Stretch::default() };
-                    loads.values_mut().for_each(|(stretch, _)| *stretch = idle);
+                    let idle = LoadPeriod { until: now + self.timeout * 3 / 2, ..LoadPeriod::default() };
+                    loads.values_mut().for_each(|(period, _)| *period = idle);
                 }
             }
             let round = self.plan.look_every.as_micros() as u64;
@@ -144,12 +145,12 @@ impl<E: Engine> Cluster<E> {
         }
     }
 
-    fn request(&mut self, group: GroupId, stretch: Stretch, chance: &mut Random) {
+    fn request(&mut self, group: GroupId, period: LoadPeriod, rng: &mut Random) {
         let members = self.members(group);
-        let Some(&node) = chance.pick(&members) else { return };
-        let level = one_of(chance, [None, None, Some(ReadLevel::Linearizable), Some(ReadLevel::Lease)]);
-        let bytes = chance.below(stretch.padding_bytes_max) as usize;
-        let wait = Duration::from_micros(chance.below(self.plan.look_every.as_micros() as u64));
+        let Some(&node) = rng.pick(&members) else { return };
+        let level = one_of(rng, [None, None, Some(ReadLevel::Linearizable), Some(ReadLevel::Lease)]);
+        let bytes = rng.below(period.padding_bytes_max) as usize;
+        let wait = Duration::from_micros(rng.below(self.plan.look_every.as_micros() as u64));
         self.simulation.spawn(node, move |service, process| async move {
             process.sleep(wait).await;
             match level {
@@ -159,33 +160,33 @@ impl<E: Engine> Cluster<E> {
         });
     }
 
-    fn strike(&mut self, lasts: bool, chance: &mut Random) {
-        let millis = chance.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> chance.below(5);
+    fn inject_random_fault(&mut self, lasts: bool, rng: &mut Random) {
+        let millis = rng.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> rng.below(5);
         let duration = if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_millis(millis) };
         let (of_machines, of_groups) = (&self.plan.faults, &self.plan.group_faults);
-        let drawn = chance.below((of_machines.len() + of_groups.len()) as u64) as usize;
+        let drawn = rng.below((of_machines.len() + of_groups.len()) as u64) as usize;
         if let Some(&fault) = of_machines.get(drawn) {
-            let node = chance.between(1, self.plan.setup.nodes);
+            let node = rng.between(1, self.plan.setup.nodes);
             self.simulation.inject_for(node, fault, duration);
             // The fault may end before the checkers' next poll.
-            self.leaderships.values_mut().for_each(super::leadership::Leadership::disturb);
-            let strikes_writes = matches!(
+            self.leaderships.values_mut().for_each(super::leadership::Leadership::reset_timers);
+            let affects_writes = matches!(
                 fault,
                 Fault::Crash | Fault::Kill | Fault::Blackout | Fault::DiskError | Fault::DiskFull
             );
-            if strikes_writes && !chance.one_in(3) {
-                self.write_everywhere(chance);
+            if affects_writes && !rng.one_in(3) {
+                self.write_everywhere(rng);
             }
         } else if let Some(&fault) = of_groups.get(drawn - of_machines.len()) {
-            self.inject(fault, duration, chance);
+            self.inject(fault, duration, rng);
         }
     }
 
     /// Starts a write on every member of every group, so that a disk fault hits the batches of several groups.
-    fn write_everywhere(&mut self, chance: &mut Random) {
+    fn write_everywhere(&mut self, rng: &mut Random) {
         for group in self.groups() {
             for node in self.members(group) {
-                let bytes = chance.below(2000) as usize;
+                let bytes = rng.below(2000) as usize;
                 self.simulation
                     .spawn(node, move |service, _| async move { service.write(group, bytes).await });
             }

@@ -8,7 +8,7 @@ use crate::cluster::Member;
 pub(super) const NAME: &str = "monotony";
 
 #[derive(Debug)]
-pub(super) struct Monotony {
+pub(super) struct Monotonicity {
     seen: Vec<Seen>,
 }
 
@@ -20,18 +20,18 @@ struct Seen {
     applied: Index,
 }
 
-impl Monotony {
+impl Monotonicity {
     pub(super) fn new(count: usize) -> Self {
         Self { seen: vec![Seen::default(); count] }
     }
 
     pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>, at: usize) -> Checked {
         let Some(engine) = member.engine() else { return Ok(()) };
-        let (standing, seen) = (engine.standing(), &mut self.seen[at]);
+        let (status, seen) = (engine.standing(), &mut self.seen[at]);
         let applied = member.running.as_ref().map_or(Index::ZERO, |running| running.applier.applied());
-        let back = standing.generation.round < seen.round || standing.commit < seen.commit;
+        let back = status.generation.round < seen.round || status.commit < seen.commit;
         require(!back && applied >= seen.applied, "round, commit and applied never go back", || {
-            format!("node {}: {standing:?}, applied {applied}, after {seen:?}", member.id)
+            format!("node {}: {status:?}, applied {applied}, after {seen:?}", member.id)
         })?;
         let snapshot = member.disk.outline().snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
         require(snapshot >= seen.durable_snapshot, "a snapshot's mark never goes back", || {
@@ -39,8 +39,8 @@ impl Monotony {
         })?;
         *seen = Seen {
             durable_snapshot: snapshot,
-            round: standing.generation.round,
-            commit: standing.commit,
+            round: status.generation.round,
+            commit: status.commit,
             applied,
         };
         Ok(())

@@ -9,23 +9,23 @@ use consensus_api::{
     TransportEvent, WriteSeq,
 };
 
-use super::hindrances::{Hindrance, Hindrances, Work};
 use super::network::SimulatedTransport;
 use super::process::Process;
+use super::replica_faults::{ReplicaFault, ReplicaFaults, Work};
 use super::scheduler::Event;
 
 /// The storage or the transport of a process, subject to [`ReplicaFaults`]. See [`ReplicaFaults::wrap`].
 #[derive(Debug)]
-pub struct Hindered<T> {
+pub struct Faulty<T> {
     part: T,
     process: Process,
-    hindrances: Hindrances,
+    replica_faults: ReplicaFaults,
 }
 
-impl Hindrances {
+impl ReplicaFaults {
     /// Wraps the storage or the transport of a host, so that these faults apply to it.
-    pub fn wrap<T>(&self, process: &Process, part: T) -> Hindered<T> {
-        Hindered { part, process: process.clone(), hindrances: self.clone() }
+    pub fn wrap<T>(&self, process: &Process, part: T) -> Faulty<T> {
+        Faulty { part, process: process.clone(), replica_faults: self.clone() }
     }
 
     fn with_work(&self, node: NodeId, change: impl FnOnce(&mut Work)) {
@@ -33,18 +33,18 @@ impl Hindrances {
     }
 }
 
-impl<S: GroupStorage> GroupStorage for Hindered<S> {
-    type Log = HinderedLog<S::Log>;
+impl<S: GroupStorage> GroupStorage for Faulty<S> {
+    type Log = FaultyLog<S::Log>;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
         self.part.engine()
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
-        let mut state = self.hindrances.0.lock();
+        let mut state = self.replica_faults.0.lock();
         let unfinished = state.work.remove(&self.process.id()).unwrap_or_default();
-        state.tally.ends_amid_batches += u64::from(unfinished.writing.len() > 1);
-        state.tally.ends_amid_removals += u64::from(unfinished.removals > 0);
+        state.counts.ends_amid_batches += u64::from(unfinished.writing.len() > 1);
+        state.counts.ends_amid_removals += u64::from(unfinished.removals > 0);
         self.part.attach(identity)
     }
 
@@ -53,27 +53,29 @@ impl<S: GroupStorage> GroupStorage for Hindered<S> {
     }
 
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
-        let mut state = self.hindrances.0.lock();
-        if state.end_of(Hindrance::Absent, &self.process, group).is_some() {
-            state.tally.refused_starts += u64::from(self.part.groups().contains(&group));
-            return Err(StorageError::Unsupported { what: "the simulator keeps this log shut for a while" });
+        let mut state = self.replica_faults.0.lock();
+        if state.end_of(ReplicaFault::Absent, &self.process, group).is_some() {
+            state.counts.refused_starts += u64::from(self.part.groups().contains(&group));
+            return Err(StorageError::Unsupported {
+                what: "opening this log while the simulator injects `ReplicaFault::Absent`",
+            });
         }
-        state.echo(&self.process, group);
-        let log = self.hindrances.wrap(&self.process, self.part.log(group)?);
-        Ok(HinderedLog { log, group, awaited: None, wakes_at: Duration::ZERO })
+        state.replay(&self.process, group);
+        let log = self.replica_faults.wrap(&self.process, self.part.log(group)?);
+        Ok(FaultyLog { log, group, awaited: None, wakes_at: Duration::ZERO })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let (hindrances, node, removal) =
-            (self.hindrances.clone(), self.process.id(), self.part.remove(group));
-        hindrances.0.lock().keep_last_frames(node, group);
-        hindrances.with_work(node, |work| {
+        let (replica_faults, node, removal) =
+            (self.replica_faults.clone(), self.process.id(), self.part.remove(group));
+        replica_faults.0.lock().keep_last_frames(node, group);
+        replica_faults.with_work(node, |work| {
             work.writing.retain(|other| *other != group);
             work.removals += 1;
         });
         Box::pin(async move {
             removal.await?;
-            hindrances.with_work(node, |work| work.removals -= 1);
+            replica_faults.with_work(node, |work| work.removals -= 1);
             Ok(())
         })
     }
@@ -85,8 +87,8 @@ impl<S: GroupStorage> GroupStorage for Hindered<S> {
 
 /// A log of a [`Faulty`] storage.
 #[derive(Debug)]
-pub struct HinderedLog<L> {
-    log: Hindered<L>,
+pub struct FaultyLog<L> {
+    log: Faulty<L>,
     group: GroupId,
     /// The last submitted write that needs a sync, until it is reported durable.
     awaited: Option<WriteSeq>,
@@ -94,7 +96,7 @@ pub struct HinderedLog<L> {
     wakes_at: Duration,
 }
 
-impl<L: LogStorage> LogStorage for HinderedLog<L> {
+impl<L: LogStorage> LogStorage for FaultyLog<L> {
     type Reader = L::Reader;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
@@ -106,18 +108,18 @@ impl<L: LogStorage> LogStorage for HinderedLog<L> {
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        let Hindered { part, process, hindrances } = &mut self.log;
+        let Faulty { part, process, replica_faults } = &mut self.log;
         if !batch.is_lazy() && self.awaited.replace(seq).is_none() {
-            hindrances.with_work(process.id(), |work| work.writing.push(self.group));
+            replica_faults.with_work(process.id(), |work| work.writing.push(self.group));
         }
         part.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        let Hindered { part, process, hindrances } = &mut self.log;
-        let stalled_until = hindrances.0.lock().end_of(Hindrance::Stalled, process, self.group);
+        let Faulty { part, process, replica_faults } = &mut self.log;
+        let stalled_until = replica_faults.0.lock().end_of(ReplicaFault::Stalled, process, self.group);
         if let Some(until) = stalled_until {
-            hindrances.0.lock().tally.stalled_writes += u64::from(self.awaited.is_some());
+            replica_faults.0.lock().counts.stalled_writes += u64::from(self.awaited.is_some());
             if std::mem::replace(&mut self.wakes_at, until) != until {
                 process.scheduler.lock().queue.schedule_at(until, Event::Wake(cx.waker().clone()));
             }
@@ -125,7 +127,7 @@ impl<L: LogStorage> LogStorage for HinderedLog<L> {
         }
         let durable = ready!(part.poll_durable(cx))?;
         if self.awaited.take_if(|awaited| *awaited <= durable).is_some() {
-            hindrances.with_work(process.id(), |work| work.writing.retain(|other| *other != self.group));
+            replica_faults.with_work(process.id(), |work| work.writing.retain(|other| *other != self.group));
         }
         Poll::Ready(Ok(durable))
     }
@@ -143,7 +145,7 @@ impl<L: LogStorage> LogStorage for HinderedLog<L> {
     }
 }
 
-impl Transport for Hindered<SimulatedTransport> {
+impl Transport for Faulty<SimulatedTransport> {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         self.part.attach(identity)
     }
@@ -156,7 +158,7 @@ impl Transport for Hindered<SimulatedTransport> {
         loop {
             let arrival = ready!(self.part.poll_arrival(cx));
             let TransportEvent::Frame { from, frame } = arrival else { return Poll::Ready(arrival) };
-            if let Some(frame) = self.hindrances.0.lock().admit(from, &self.process, frame) {
+            if let Some(frame) = self.replica_faults.0.lock().admit(from, &self.process, frame) {
                 return Poll::Ready(TransportEvent::Frame { from, frame });
             }
         }

@@ -56,55 +56,55 @@ fn is<S: Subject>(kind: Kind) -> impl Fn(&Packet<<S::Engine as Engine>::Message>
 
 /// Declares a `#[test]` for every shared test of engines with a leader, for one [`Subject`](crate::protocol::properties::Subject).
 #[macro_export]
-macro_rules! laws_of_leaders {
+macro_rules! leader_tests {
     ($subject:ty) => {
-        $crate::laws_of_leaders! { $subject:
+        $crate::leader_tests! { $subject:
             changes {
-                nothing_known_of_a_member_holds_on_another_disk,
-                a_newcomer_that_never_catches_up_does_not_become_a_voter,
-                a_leader_is_removed_only_once_another_stands_for_election,
-                what_cannot_be_changed_is_refused_in_its_own_words,
+                member_with_new_disk_has_its_progress_reset,
+                new_member_never_catching_up_is_not_promoted,
+                leader_removal_completes_after_successor_campaigns,
+                invalid_change_is_refused_with_reason,
             }
             elections {
-                a_cluster_that_starts_elects_a_leader_within_a_heartbeat,
-                a_leader_whose_disk_hangs_is_succeeded,
-                members_that_all_start_elect_a_leader_at_once,
-                members_that_restart_together_leave_the_leader_in_office,
+                cluster_after_start_elects_within_a_heartbeat,
+                leader_with_hung_disk_is_replaced,
+                cluster_after_full_restart_elects_without_timeout,
+                restarted_majority_keeps_live_leader,
             }
             leases {
-                a_lease_answers_at_once_and_without_a_message,
-                a_lease_ends_an_election_timeout_less_drift_after_its_round_began,
-                a_late_answer_does_not_prolong_a_lease,
-                a_paused_leader_finds_its_lease_ended,
+                lease_read_on_leader_needs_no_message,
+                lease_expires_after_election_timeout_minus_drift,
+                lease_after_late_response_is_not_extended,
+                lease_of_paused_leader_expires,
             }
             partitions {
-                the_hub_comes_to_lead_when_everyone_reaches_only_it,
-                in_a_chain_somebody_leads_and_leadership_does_not_bounce,
+                star_topology_has_stable_leader,
+                chain_topology_has_stable_leader,
             }
             reads {
-                a_read_is_answered_once_a_quorum_has_answered_after_it_began,
-                without_a_lease_a_lease_read_is_a_read,
+                read_waits_for_quorum_contacted_after_it_began,
+                lease_read_without_leases_asks_a_quorum,
                 reads_share_rounds,
-                a_new_leader_answers_reads_once_its_first_entry_is_committed,
-                a_leader_that_was_cut_off_answers_nothing,
+                read_on_new_leader_waits_for_first_commit,
+                read_on_partitioned_leader_is_refused,
             }
             transfers {
-                leadership_moves_in_one_election_and_no_time,
-                a_transfer_that_fails_ends_within_an_election_timeout,
-                a_hundred_transfers_under_load_lose_nothing,
-                what_cannot_be_handed_over_is_refused_in_its_own_words,
-                leadership_is_not_handed_to_a_learner,
-                the_successor_is_brought_up_to_date_first,
-                a_request_to_take_over_that_is_lost_is_repeated,
-                the_best_placed_voter_takes_over_when_none_is_named,
+                transfer_takes_one_election_and_no_timeout,
+                transfer_to_dead_target_ends_within_election_timeout,
+                transfers_under_load_lose_no_write,
+                invalid_transfer_is_refused_with_reason,
+                transfer_to_learner_is_refused,
+                transfer_to_lagging_target_replicates_first,
+                transfer_with_lost_request_is_retried,
+                transfer_without_target_picks_longest_log,
             }
         }
     };
-    ($subject:ty: $($chapter:ident { $($law:ident,)+ })+) => {
-        $(mod $chapter {
+    ($subject:ty: $($module:ident { $($test:ident,)+ })+) => {
+        $(mod $module {
             $(#[test]
-            fn $law() {
-                $crate::protocol::laws::$chapter::$law::<$subject>();
+            fn $test() {
+                $crate::protocol::properties::$module::$test::<$subject>();
             })+
         })+
     };

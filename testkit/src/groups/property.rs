@@ -5,7 +5,7 @@ use std::fmt;
 /// A property that a run checks. "Timeout" means the longest election timeout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
-pub enum Law {
+pub enum Property {
     /// All replicas apply the same commands in the same order, each command once. A snapshot contains a state from that sequence.
     Agreement,
     /// No command, snapshot or entry of one group appears in another group.
@@ -38,7 +38,7 @@ pub enum Law {
     Convergence,
 }
 
-impl Law {
+impl Property {
     /// All properties.
     pub const ALL: [Self; 14] = [
         Self::Agreement,
@@ -58,7 +58,7 @@ impl Law {
     ];
 }
 
-impl fmt::Display for Law {
+impl fmt::Display for Property {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Agreement => "all replicas apply the same commands",
@@ -72,9 +72,9 @@ impl fmt::Display for Law {
             Self::Leaders => "at most one leader per generation",
             Self::Failover => "a silent leader is replaced within two timeouts",
             Self::Stability => "a healthy group keeps its leader",
-            Self::RestAgreement => "whoever rests agrees on whom it follows",
-            Self::Rest => "idle groups come to rest",
-            Self::Convergence => "replicas converge in the calm",
+            Self::RestAgreement => "quiescent replicas agree with their leader",
+            Self::Rest => "idle groups quiesce",
+            Self::Convergence => "replicas converge after faults stop",
         })
     }
 }
