@@ -103,7 +103,8 @@ impl Memberships {
     /// Returns whether `holds` is true for a quorum of a membership that may decide the entry at `about`.
     ///
     /// Without holes, that is the newest committed membership or any newer membership, because a membership takes effect when it is appended.
-    /// A newer membership may be on any disk, or in a leader that has just stepped down or crashed. With holes, the index alone determines the voters.
+    /// A newer membership may be on any disk, or in a leader that has just stepped down or crashed. With holes, the index
+    /// alone determines the voters.
     pub(super) fn quorum_holds<E: Engine>(
         &self,
         members: &[Member<E>],

@@ -173,13 +173,13 @@ impl Disk {
 
     /// Injects a fault. Returns false if this disk does not support the fault.
     pub(crate) fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
-        self.backing.as_mut().is_some_and(|backing| backing.strike(fault, rng))
+        self.backing.as_mut().is_some_and(|backing| backing.inject(fault, rng))
     }
 
     /// Cancels all pending faults.
     pub(crate) fn cancel_faults(&mut self) {
         if let Some(backing) = &mut self.backing {
-            backing.calm();
+            backing.cancel_faults();
         }
     }
 

@@ -60,8 +60,8 @@ pub(crate) trait Backing: fmt::Debug {
     fn crash(&mut self, random: &mut Random);
     /// Closes the log, as at a clean shutdown.
     fn close(&mut self);
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
-    fn calm(&mut self);
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
+    fn cancel_faults(&mut self);
 }
 
 /// The only implementation of [`Backing`].
@@ -133,11 +133,11 @@ impl<M: Medium> Backing for OnMedium<M> {
         self.medium.kill();
     }
 
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         self.medium.strike(fault, rng)
     }
 
-    fn calm(&mut self) {
+    fn cancel_faults(&mut self) {
         self.medium.calm();
     }
 }

@@ -161,7 +161,8 @@ impl<E: Engine> Cluster<E> {
         self.simulation.spawn(node, move |service, _| async move { service.read(group, level).await })
     }
 
-    /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds the timeout [`Setup::patience`](crate::hosts::Setup::patience).
+    /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds the timeout
+    /// [`Setup::patience`](crate::hosts::Setup::patience).
     pub fn wait<T>(&mut self, task: Task<T>) -> Option<T> {
         self.run_until(self.plan.setup.patience, |_| task.is_over());
         task.take()
@@ -217,7 +218,7 @@ impl<E: Engine> Cluster<E> {
             let (health, service) = &hosts[node];
             let is_due = placement.held_until <= now && *health != Health::Paused;
             let replica = service.as_ref().and_then(|service| self.supervise(service, group, is_due));
-            let member_health = match (health, service) {
+            let condition = match (health, service) {
                 (Health::Down | Health::Paused, _) => MemberHealth::Down,
                 (Health::Well, Some(service)) if replica.is_some() && placement.stalled_until <= now => {
                     MemberHealth::Healthy {
@@ -230,7 +231,7 @@ impl<E: Engine> Cluster<E> {
                 }
                 _ => MemberHealth::Degraded,
             };
-            view.faults.members.insert(*node, member_health);
+            view.faults.members.insert(*node, condition);
             view.replicas.extend(replica.map(|replica| (*node, replica)));
             view.faults.cuts.extend(
                 placements.keys().filter(|to| self.simulation.is_cut(*node, **to)).map(|to| (*node, *to)),

@@ -67,8 +67,7 @@ impl Leadership {
             self.anomalies.clear();
             self.followers.clear();
         }
-        let is_degraded =
-            self.faults.members.values().any(|member_health| *member_health == MemberHealth::Degraded);
+        let is_degraded = self.faults.members.values().any(|condition| *condition == MemberHealth::Degraded);
         if self.capabilities.leader && !is_degraded && !self.faults.is_unsettled {
             violations.extend(self.check_generation(view));
             violations.extend(self.check_followers(view));

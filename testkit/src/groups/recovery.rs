@@ -91,7 +91,8 @@ impl<E: Engine> Cluster<E> {
         })
     }
 
-    /// Sends no requests until all groups are quiescent, or until the checkers would report a violation. Then checks the counts in each host's status.
+    /// Sends no requests until all groups are quiescent, or until the checkers would report a violation. Then checks the
+    /// counts in each host's status.
     fn await_quiescence(&mut self) {
         let groups = self.groups();
         let quiesces = |cluster: &Self, group: &GroupId| {

@@ -169,7 +169,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             self.crash_if_pending(node);
             let machine = self.machine(node);
             *machine.wall.lock() = machine.normal_wall;
-            machine.installation.calm();
+            machine.installation.cancel_faults();
             let DiskState { had_fault, .. } = std::mem::take(&mut *machine.disk_state.lock());
             match &mut machine.running {
                 Some(_) if had_fault => self.kill(node),
@@ -203,7 +203,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let machine = self.machine(node);
         let mut disk_state = machine.disk_state.lock();
         (disk_state.had_fault, disk_state.faulty_until) = (true, disk_state.faulty_until.max(until));
-        machine.installation.strike(fault, &mut rng)
+        machine.installation.inject(fault, &mut rng)
     }
 
     fn pause_until(&mut self, node: NodeId, until: Duration) {

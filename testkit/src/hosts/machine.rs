@@ -43,8 +43,8 @@ pub(super) trait Installation<A> {
     ) -> Result<Starting<A>, StorageError>;
     fn let_power_fail_after(&mut self, operations: u64);
     fn end(&mut self, end: End);
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
-    fn calm(&mut self);
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
+    fn cancel_faults(&mut self);
 }
 
 /// The only implementation of [`Installation`].
@@ -80,11 +80,11 @@ where
         }
     }
 
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         self.disk.strike(fault, rng)
     }
 
-    fn calm(&mut self) {
+    fn cancel_faults(&mut self) {
         self.disk.calm();
     }
 }

@@ -333,7 +333,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             Event::DiskFaultEnd(node) => {
                 let (now, machine) = (self.now(), self.machine(node));
                 if machine.disk_state.lock().faulty_until <= now {
-                    machine.installation.calm();
+                    machine.installation.cancel_faults();
                 }
             }
             Event::WallJumpEnd(node) => {

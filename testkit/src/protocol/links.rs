@@ -68,7 +68,8 @@ impl<E: Engine> Cluster<E> {
         self.run_where(time, |from, to| links.0.contains(&(from, to)));
     }
 
-    /// Runs on `links` until a leader commits a new entry. Returns that leader and the time taken, or `None` after 4 of the longest election timeouts.
+    /// Runs on `links` until a leader commits a new entry. Returns that leader and the time taken, or `None` after 4 of the
+    /// longest election timeouts.
     pub fn until_committed(&mut self, links: &Links) -> Option<(u64, Duration)> {
         let before = self.committed.len();
         let mut took = Duration::ZERO;

@@ -6,7 +6,7 @@ use consensus_api::Capabilities;
 
 use crate::kernel::coverage::missing;
 
-/// Marks that occur on every engine and every disk.
+/// Marks that occur on every engine and every disk. `frames of nonsense` are random bytes, and `strangers' frames` come from unknown peers.
 const ALWAYS: [&str; 35] = [
     "writes answered",
     "reads answered",
@@ -45,7 +45,7 @@ const ALWAYS: [&str; 35] = [
     "wiped disks refused",
 ];
 
-/// Marks that need an engine with a leader.
+/// Marks that need an engine with a leader. `news put off` counts deferred commit-index messages.
 const WITH_LEADERS: [&str; 5] = [
     "elections",
     "leaders deposed",

@@ -95,7 +95,7 @@ pub struct Report {
     pub checks: u64,
     /// Counters of frames and partitions.
     pub network: NetworkCounts,
-    /// Number of hits of each coverage mark.
+    /// Number of hits of each coverage mark, by the mark's name.
     pub counts: BTreeMap<&'static str, u64>,
     /// Time from the end of the fault phase until there was a leader.
     pub led_after: Option<Duration>,

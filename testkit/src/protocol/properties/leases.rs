@@ -25,7 +25,8 @@ pub fn lease_read_on_leader_needs_no_message<S: Subject>() {
     assert_eq!(cluster.lease_read(2, 2), Some(Err(Refusal::NotLeader)));
 }
 
-/// Checks that a lease starts when the heartbeats are sent, is shortened by the drift bound, and is renewed by responses (Raft thesis, section 6.4.1).
+/// Checks that a lease starts when the heartbeats are sent, is shortened by the drift bound, and is renewed by responses
+/// (Raft thesis, section 6.4.1).
 pub fn lease_expires_after_election_timeout_minus_drift<S: Subject>() {
     let mut cluster = leased::<S>();
     cluster.advance(1, timing().election_timeout_min * 899 / 1000);
