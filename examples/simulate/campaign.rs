@@ -95,7 +95,7 @@ fn run_seed<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Viola
     let plan = arguments.plan(seed);
     let mut run = arguments.run(&plan);
     if arguments.tell {
-        run = run.telling();
+        run = run.logging();
     }
     let report = run.go_with::<E>(options::of::<E>(&plan)).map_err(|failed| failed.0)?;
     run.told.iter().for_each(|line| println!("{line}"));

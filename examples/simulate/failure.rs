@@ -27,7 +27,7 @@ pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Vio
         shrunk.plan.nodes()
     );
     println!("  what happened there, towards its end:");
-    let mut run = page::recorded(arguments, arguments.run(&shrunk.plan).telling());
+    let mut run = page::recorded(arguments, arguments.run(&shrunk.plan).logging());
     drop(run.go_with::<E>(options::of::<E>(&shrunk.plan)));
     let from = run.told.len().saturating_sub(LINES_MAX);
     run.told[from..].iter().for_each(|line| println!("    {line}"));

@@ -5,7 +5,7 @@ use std::num::NonZero;
 use bytes::Bytes;
 use consensus_api::{Generation, Index, Message as _, NodeId, ReadRound, StoreId};
 use quorate_paxos::{self as multi, register, single};
-use testkit::protocol::laws::messages::{are_held, are_told_from_others, encode};
+use testkit::protocol::properties::messages::{assert_golden_bytes, assert_strict_decoding, encode};
 
 const fn ballot(round: u64) -> Generation {
     Generation { round, node: NodeId(0x0102_0304_0506_0708) }
@@ -122,8 +122,8 @@ const GOLDEN_OF_MULTI_PAXOS: [&str; 14] = [
 
 #[test]
 fn multi_paxos_messages_match_golden_bytes() {
-    are_held(&of_multi_paxos(), &GOLDEN_OF_MULTI_PAXOS);
-    are_told_from_others(&of_multi_paxos());
+    assert_golden_bytes(&of_multi_paxos(), &GOLDEN_OF_MULTI_PAXOS);
+    assert_strict_decoding(&of_multi_paxos());
 }
 
 const GOLDEN_OF_PAXOS: [&str; 13] = [
@@ -145,8 +145,8 @@ const GOLDEN_OF_PAXOS: [&str; 13] = [
 
 #[test]
 fn leaderless_messages_match_golden_bytes() {
-    are_held(&of_paxos(), &GOLDEN_OF_PAXOS);
-    are_told_from_others(&of_paxos());
+    assert_golden_bytes(&of_paxos(), &GOLDEN_OF_PAXOS);
+    assert_strict_decoding(&of_paxos());
 }
 
 const GOLDEN_OF_REGISTERS: [&str; 12] = [
@@ -175,8 +175,8 @@ const GOLDEN_WITH_RECENT_CHANGE: &str = "03 03000000 6b6579 0100000000000000 080
 
 #[test]
 fn register_messages_match_golden_bytes() {
-    are_held(&of_registers(), &GOLDEN_OF_REGISTERS);
-    are_told_from_others(&of_registers());
+    assert_golden_bytes(&of_registers(), &GOLDEN_OF_REGISTERS);
+    assert_strict_decoding(&of_registers());
     let bytes: String = GOLDEN_WITH_RECENT_CHANGE.split_whitespace().collect();
     let bytes: Bytes = (0..bytes.len())
         .step_by(2)
@@ -185,5 +185,5 @@ fn register_messages_match_golden_bytes() {
         .expect("the bytes of a message");
     let message = register::Message::decode(bytes.clone()).expect("the bytes of a message");
     assert_eq!(encode(&message), bytes);
-    are_told_from_others(&[message]);
+    assert_strict_decoding(&[message]);
 }

@@ -49,7 +49,7 @@ impl Raft {
                 self.timers.record_host_heartbeat(at, (self.node, member), &self.membership);
             }
             State::Leader(leading) => {
-                if mutated("raft/lease-from-a-pulse") {
+                if mutated("raft/lease-from-host-heartbeat") {
                     leading.reads.begin_round(at, self.timers.timing.election_timeout_min);
                     let round = leading.reads.newest();
                     leading.peer_mut(member).into_iter().for_each(|peer| peer.round = round);

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use quorate::engine::Engine;
-use quorate::transport::SystemClock;
 use quorate::{NodeConfig, Status};
 use tests::nodes::lone_node;
 use tokio::time::timeout;
 
-use crate::harness::fault_injection::{FaultPoint, FaultSwitch, Faulty};
 use crate::harness::ledger::{Ledger, in_memory, leader, number};
 
 /// A timeout that suffices even on a loaded machine.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::incarnations::{Failed, Plan, Report, run};
 
 use crate::files::Files;

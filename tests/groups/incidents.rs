@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{Frame, Generation, Lane, Transport};
-use quorate::{Engine, GroupId, NodeId, ReadLevel, Role};
+use quorate::engine::Engine;
+use quorate::host::GroupId;
+use quorate::runtime::Role;
+use quorate::{NodeId, ReadLevel};
 use testkit::groups::{Cluster, Plan};
 use testkit::hosts::NetworkFaults;
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, Error, NodeId};
+use quorate::engine::Engine;
+use quorate::{Error, NodeId};
 use testkit::groups::{Cluster, Plan};
 use testkit::hosts::{Fault, Task};
 

@@ -3,7 +3,7 @@
 
 use std::any::Any;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::groups::Plan;
 
 /// Returns the engine options of every replica for `plan`.
@@ -14,11 +14,11 @@ pub(crate) fn of<E: Engine>(plan: &Plan) -> E::Options {
     let mut options = E::Options::default();
     let any: &mut dyn Any = &mut options;
     #[cfg(feature = "raft")]
-    if let Some(raft) = any.downcast_mut::<quorate::RaftOptions>() {
+    if let Some(raft) = any.downcast_mut::<quorate::config::RaftConfig>() {
         raft.lease_drift_ppm_max = lease_drift_ppm_max;
     }
     #[cfg(feature = "multi-paxos")]
-    if let Some(multi_paxos) = any.downcast_mut::<quorate::MultiPaxosOptions>() {
+    if let Some(multi_paxos) = any.downcast_mut::<quorate::config::MultiPaxosConfig>() {
         multi_paxos.lease_drift_ppm_max = lease_drift_ppm_max;
         multi_paxos.window_entries_max = [4, 32, 1024][plan.setup.seed as usize % 3];
     }

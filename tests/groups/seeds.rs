@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::groups::{Failed, Plan, Property, Report, absent, run, run_recorded, shrink};
 use testkit::recording::Recording;
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate::{GroupId, Raft, StorageError};
+use quorate::Raft;
+use quorate::host::GroupId;
+use quorate::storage::StorageError;
 use storage_file::SharedFileLog;
 use testkit::Random;
 use testkit::groups::{Failed, GroupFault, Plan, Property, run, run_recorded, shrink};

@@ -11,7 +11,8 @@ mod seeded;
 
 use std::time::Instant;
 
-use quorate::{Engine, NodeId};
+use quorate::NodeId;
+use quorate::engine::Engine;
 use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
 /// Returns the maximum number of states in a search. The default is small enough for an ordinary test run.

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use quorate::{Engine, NodeId, Role};
+use quorate::NodeId;
+use quorate::engine::Engine;
+use quorate::runtime::Role;
 use testkit::protocol::{Cluster, Packet, timing, voters};
 
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +44,7 @@ fn make<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, mad
         Move::Wake(id, cut_off) => {
             let wait: Duration = cluster.engine(id).deadline().since(cluster.member(id).now);
             pass(cluster, wait);
-            cluster.step(id, quorate::Event::Tick);
+            cluster.step(id, quorate::engine::Event::Tick);
             cluster.settle_without(cut_off.as_slice());
         }
         Move::FullResync => {
@@ -107,7 +109,7 @@ fn moves() -> u32 {
 
 #[cfg(feature = "raft")]
 pub(crate) fn on_raft(moves: u32) {
-    search::<quorate::Raft>(quorate::RaftConfig::default().lease_drift_ppm_max(Some(0)), moves);
+    search::<quorate::Raft>(quorate::config::RaftConfig::default().lease_drift_ppm_max(Some(0)), moves);
 }
 
 #[cfg(feature = "raft")]
@@ -119,5 +121,8 @@ fn raft_lease_under_quiescence_is_safe() {
 #[cfg(feature = "multi-paxos")]
 #[test]
 fn multi_paxos_lease_under_quiescence_is_safe() {
-    search::<quorate::MultiPaxos>(quorate::MultiPaxosConfig::default().lease_drift_ppm_max(Some(0)), moves());
+    search::<quorate::MultiPaxos>(
+        quorate::config::MultiPaxosConfig::default().lease_drift_ppm_max(Some(0)),
+        moves(),
+    );
 }

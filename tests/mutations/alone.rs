@@ -1,7 +1,8 @@
 //! Tests that each checker of the single-cluster simulator detects a seeded bug while all other checkers are disabled.
 
 use consensus_api::mutation::mutate;
-use quorate::{Engine, MultiPaxos, Raft};
+use quorate::engine::Engine;
+use quorate::{MultiPaxos, Raft};
 use testkit::checkers::CHECKERS;
 use testkit::simulator::{Plan, Run};
 

@@ -19,10 +19,10 @@ const ROWS: [(Property, &str); Property::ALL.len() - 1] = [
     (Property::Durability, "node/applied-before-durable"),
     (Property::Survival, "file/extent-over-another-group"),
     (Property::Leaders, "raft/elected-by-the-first-vote"),
-    (Property::Failover, "host/listed-for-ever"),
-    (Property::Stability, "host/pulses-not-heard"),
-    (Property::RestAgreement, "host/listed-for-ever"),
-    (Property::Rest, "host/listed-for-ever"),
+    (Property::Failover, "host/quiescence-record-kept"),
+    (Property::Stability, "host/heartbeats-not-counted"),
+    (Property::RestAgreement, "host/quiescence-record-kept"),
+    (Property::Rest, "host/quiescence-record-kept"),
     (Property::Convergence, "file/extent-over-another-group"),
 ];
 

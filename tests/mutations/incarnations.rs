@@ -12,7 +12,7 @@ const ROWS: [(Property, &str); 5] = [
     (Property::Agreement, "node/any-initial-state"),
     (Property::Agreement, "node/any-given-state"),
     (Property::Sessions, "node/session-id-is-a-position"),
-    (Property::Progress, "node/founded-without-all"),
+    (Property::Progress, "node/bootstrap-without-all-members"),
 ];
 
 /// Maximum number of seeds per bug.

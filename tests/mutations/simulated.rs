@@ -1,7 +1,8 @@
 //! Runs simulations with one seeded bug enabled.
 
 use consensus_api::mutation::mutate;
-use quorate::{Engine, MultiPaxos, Raft};
+use quorate::engine::Engine;
+use quorate::{MultiPaxos, Raft};
 use testkit::simulator::{Plan, Run};
 
 use crate::catalogue::Mutation;

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use consensus_api::StorageError;
 use storage_file::faulty::{Failure, FaultPlan, Operation};
 use storage_file::simulated::{Faults, SimulatedDisk};
-use storage_file::{FileLog, FileLogOptions};
+use storage_file::{FileLog, FileLogConfig};
 use testkit::Random;
 use testkit::simulator::{DiskFault, Medium};
 
@@ -19,8 +19,8 @@ const FREE_BYTES_MAX: u64 = 32 << 10;
 const REFUSALS_MAX: u64 = 40;
 
 /// Returns options with small segments, so that a run rotates many segments.
-fn options() -> FileLogOptions {
-    FileLogOptions { segment_bytes: 16 << 10, inline: true, ..FileLogOptions::default() }
+fn options() -> FileLogConfig {
+    FileLogConfig::default().segment_bytes(16 << 10).inline(true)
 }
 
 /// One node's disk.
@@ -87,7 +87,7 @@ impl Medium for Files {
         if self.disk.names(DIRECTORY).iter().any(|name| name == "PLACE") {
             self.older = Some(self.disk.copied(self.disk.counts().operations));
         }
-        FileLog::open_in(self.plan.over(self.disk.folder(DIRECTORY)), options())
+        FileLog::open_in_with_config(self.plan.over(self.disk.folder(DIRECTORY)), options())
     }
 
     fn let_power_fail_after(&mut self, operations: u64) {

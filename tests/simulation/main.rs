@@ -13,7 +13,7 @@ mod regressions;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::simulator::{Faults, Plan, Report, Run, absent, run};
 
 /// Minimum number of seeds. More seeds run while time is left.

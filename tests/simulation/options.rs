@@ -3,7 +3,8 @@
 
 use std::any::Any;
 
-use quorate::{Engine, NodeId};
+use quorate::NodeId;
+use quorate::engine::Engine;
 use testkit::Random;
 use testkit::simulator::Plan;
 
@@ -27,12 +28,12 @@ pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + u
 #[allow(unused_variables, clippy::needless_pass_by_ref_mut, reason = "not every engine is compiled in")]
 fn set(options: &mut dyn Any, lease_drift_ppm_max: Option<u32>, priority: u8, window: u64) {
     #[cfg(feature = "raft")]
-    if let Some(raft) = options.downcast_mut::<quorate::RaftOptions>() {
+    if let Some(raft) = options.downcast_mut::<quorate::config::RaftConfig>() {
         raft.lease_drift_ppm_max = lease_drift_ppm_max;
         raft.priority = priority;
     }
     #[cfg(feature = "multi-paxos")]
-    if let Some(multi_paxos) = options.downcast_mut::<quorate::MultiPaxosOptions>() {
+    if let Some(multi_paxos) = options.downcast_mut::<quorate::config::MultiPaxosConfig>() {
         multi_paxos.lease_drift_ppm_max = lease_drift_ppm_max;
         multi_paxos.window_entries_max = window;
     }

@@ -1,6 +1,6 @@
 //! Seeds that once failed. Each test is named after the behaviour that its seed checks.
 
-use quorate::Engine;
+use quorate::engine::Engine;
 use testkit::simulator::{Faults, Plan, Report, Run};
 
 use super::plan;

@@ -18,7 +18,6 @@ pub mod sum;
 pub mod virtual_clock;
 pub mod watched;
 
-
 use std::path::Path;
 use std::time::Duration;
 

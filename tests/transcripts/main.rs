@@ -6,13 +6,13 @@ use std::path::Path;
 use quorate::engine::Engine;
 #[cfg(feature = "raft")]
 use testkit::transcript::play;
-use testkit::transcript::{HardState, check_folder};
+use testkit::transcript::{HardState, check_directory};
 
 /// Runs all scripts of an engine, and compares the results with the transcripts.
 fn check<E: Engine>(directory: &str, hard_state: Option<HardState>) {
     println!("engine {}", E::NAME);
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts").join(directory);
-    check_folder::<E>(scripts, &E::Options::default(), hard_state);
+    check_directory::<E>(scripts, &E::Options::default(), hard_state);
 }
 
 #[cfg(feature = "raft")]

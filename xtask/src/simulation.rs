@@ -30,7 +30,7 @@ pub(crate) fn long(project: &Project) -> Result<()> {
     cmd!(sh, "cargo build -q {PROOF_BUILD...} --example simulate").run()?;
     simulate(&sh, project.target().join("proof/examples/simulate").as_str(), "400")?;
     set_default(&sh, "QUORATE_SEEDS", "0..40");
-    run_optimised(&sh, &["groups"], Which::Named("every_law"))
+    run_optimised(&sh, &["groups"], Which::Named("all_properties"))
 }
 
 fn simulate(sh: &Shell, simulator: &str, seeds: &str) -> Result<()> {

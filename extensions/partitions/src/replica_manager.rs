@@ -78,7 +78,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
         let (me, mut failures) = (self.context.id, Vec::new());
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             if placement.has_replica_on(me) && self.context.replica(group).is_none() {
-                if mutated("keeper/new-group-begun-anew") {
+                if mutated("replica-manager/new-group-bootstrapped-again") {
                     let is_new = placement.stage == Stage::Opening;
                     OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
                 }

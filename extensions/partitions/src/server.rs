@@ -92,7 +92,7 @@ impl<S: Partition> Server<S> {
             Kind::Query(group) => self.begin::<ShardQuery<S::Query>>(call, group, body),
             Kind::Command { group, to } => {
                 let mut is_for_this_incarnation = to == call.incarnation;
-                is_for_this_incarnation |= mutated("server/earlier-life-forgotten");
+                is_for_this_incarnation |= mutated("server/earlier-incarnation-forgotten");
                 if !is_for_this_incarnation {
                     // The earlier incarnation may have executed the same frame.
                     let reason = format!("host {} has restarted", self.context.id);

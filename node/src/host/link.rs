@@ -176,7 +176,7 @@ impl Link {
     pub(crate) fn next_heartbeat(&mut self) -> Signal {
         self.sent += 1;
         let mut wants_resync = self.mismatches > u8::from(self.state == LinkState::Confirmed);
-        wants_resync &= !mutated("host/no-roll");
+        wants_resync &= !mutated("host/no-full-resync");
         Signal::HostHeartbeat(HostHeartbeat {
             number: self.sent,
             echo: self.received,
@@ -230,7 +230,7 @@ impl Link {
         (self.received, self.received_at, self.not_resynced) = (heartbeat.number, now, None);
         let had_timed_out = self.state == LinkState::TimedOut;
         let mut is_confirmed = heartbeat.digest == self.followed.digest;
-        is_confirmed |= mutated("host/any-pulse-vouches");
+        is_confirmed |= mutated("host/heartbeat-digest-ignored");
         if is_confirmed {
             (self.mismatches, self.confirmed_at) = (0, now);
             self.set_state(LinkState::Confirmed, out);

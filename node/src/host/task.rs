@@ -193,7 +193,7 @@ impl Task {
     fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
         let state = self.state.clone();
         let (shared, mut echoes) = (&state.shared, self.echoes_heartbeats(from));
-        echoes |= mutated("host/rests-towards-anybody");
+        echoes |= mutated("host/quiesces-without-host-heartbeats");
         for item in Items::of(bundle) {
             match item {
                 // Frames for a group that does not run here are dropped. Engines tolerate lost frames.

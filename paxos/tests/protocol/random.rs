@@ -1,7 +1,7 @@
 //! Random schedules of both engines.
 
 use quorate_paxos::{MultiPaxos, MultiPaxosConfig, Paxos, PaxosConfig};
-use testkit::protocol::laws::schedules::{Odds, Plan, keep_every_law};
+use testkit::protocol::properties::schedules::{Odds, Plan, check_all_properties};
 
 /// Aggressive fault rates: most of the time, some links are cut.
 const ODDS: Odds = Odds { crash: 100, stay_down: 33, split: 10, cut: 75 };
@@ -15,7 +15,7 @@ fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
 #[test]
 #[ignore = "takes long"]
 fn multi_paxos_random_schedules_keep_invariants_and_converge() {
-    keep_every_law::<MultiPaxos>(ODDS, |plan| {
+    check_all_properties::<MultiPaxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
         MultiPaxosConfig::default()
             .window_entries_max([1, 3, 20, 1024][plan.seed as usize / 2 % 4])
@@ -28,7 +28,7 @@ fn multi_paxos_random_schedules_keep_invariants_and_converge() {
 #[test]
 #[ignore = "takes long"]
 fn leaderless_random_schedules_keep_invariants_and_converge() {
-    keep_every_law::<Paxos>(ODDS, |plan| {
+    check_all_properties::<Paxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
         PaxosConfig::default().phase_1_quorum(promises).phase_2_quorum(acceptances)
     });

@@ -234,7 +234,7 @@ fn member_removed_by_uncommitted_entry_can_be_elected() {
 #[test]
 fn change_resumes_from_snapshot_with_joint_membership() {
     let joint = Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3])).expect("a few");
-    let mut cluster = Cluster::founded(joint.clone(), 1);
+    let mut cluster = Cluster::with_members(joint.clone(), 1);
     for id in 1..=3 {
         let image = crate::logs::log_of(10, 1, &[], &joint);
         cluster.add(id, image);

@@ -190,7 +190,7 @@ fn vote_is_granted_only_to_up_to_date_log() {
 /// hashicorp/raft#50: members that are given equal seeds still draw different timeouts.
 #[test]
 fn equal_seeds_give_different_timeouts() {
-    let cluster = Cluster::founded(voters(1..=20), 0);
+    let cluster = Cluster::with_members(voters(1..=20), 0);
     let mut deadlines: Vec<Time> =
         cluster.ids().into_iter().map(|id| cluster.engine(id).deadline()).collect();
     deadlines.sort_unstable();

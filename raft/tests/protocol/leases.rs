@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{Engine, Role};
 use quorate_raft::{Body, Candidacy};
-use testkit::protocol::laws::Subject as _;
+use testkit::protocol::properties::Subject as _;
 use testkit::protocol::{timing, voters};
 
 use crate::Cluster;

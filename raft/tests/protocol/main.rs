@@ -6,7 +6,7 @@ mod commit;
 mod election;
 /// The tests that every leader-based engine must pass.
 mod laws {
-    testkit::laws_of_leaders!(crate::packets::RaftSubject);
+    testkit::leader_tests!(crate::packets::RaftSubject);
 }
 mod leases;
 mod logs;

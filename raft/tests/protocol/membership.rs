@@ -30,7 +30,7 @@ fn log_with(membership: &Membership, term: u64, initial_members: &Membership) ->
 #[test]
 fn learner_asked_for_vote_grants_it() {
     let membership = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few members");
-    let mut cluster = Cluster::founded(membership, 1);
+    let mut cluster = Cluster::with_members(membership, 1);
     assert_eq!(cluster.role(3), Role::Learner);
     inject(&mut cluster, 2, 3, 1, vote_request(true, 0, 0), &[]);
     assert!(!cluster.packets.is_empty(), "the pre-vote too");
@@ -42,7 +42,7 @@ fn learner_asked_for_vote_grants_it() {
 #[test]
 fn learners_count_in_no_quorum_and_never_campaign() {
     let membership = Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("a few members");
-    let mut cluster = Cluster::founded(membership, 1);
+    let mut cluster = Cluster::with_members(membership, 1);
     assert_eq!(cluster.engine(4).deadline(), Time::MAX, "a learner never campaigns");
     cluster.elect(1);
     cluster.write(1);
@@ -79,7 +79,7 @@ fn candidate_counts_votes_by_uncommitted_membership() {
 #[test]
 fn joint_membership_needs_both_majorities_to_elect_and_commit() {
     let joint = Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("a few members");
-    let mut cluster = Cluster::founded(joint, 1);
+    let mut cluster = Cluster::with_members(joint, 1);
     cluster.fire(1);
     cluster.settle_without(&[4, 5]);
     assert_eq!(cluster.role(1), Role::Candidate);
@@ -133,7 +133,7 @@ fn divergent_terms_logs_and_memberships_elect_leader() {
     let old = voters(1..=6);
     let joint = Membership::new(nodes(1..=5), nodes(1..=6), []).expect("a few members");
     for seed in 1..=5 {
-        let mut cluster = Cluster::founded(old.clone(), seed);
+        let mut cluster = Cluster::with_members(old.clone(), seed);
         for id in 1..=3 {
             cluster.add(id, log_with(&joint, id, &old));
         }

@@ -2,7 +2,7 @@
 
 use consensus_api::{Generation, Index, NodeId, ReadRound};
 use quorate_raft::{Body, Candidacy, Message, Term};
-use testkit::protocol::laws::messages::{are_held, are_told_from_others};
+use testkit::protocol::properties::messages::{assert_golden_bytes, assert_strict_decoding};
 
 fn one_of_each() -> Vec<Message> {
     let (index, round, commit_generation) =
@@ -39,6 +39,6 @@ const GOLDEN: [&str; 9] = [
 
 #[test]
 fn message_encoding_matches_golden_bytes() {
-    are_held(&one_of_each(), &GOLDEN);
-    are_told_from_others(&one_of_each());
+    assert_golden_bytes(&one_of_each(), &GOLDEN);
+    assert_strict_decoding(&one_of_each());
 }

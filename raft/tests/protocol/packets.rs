@@ -2,7 +2,7 @@
 
 use consensus_api::{Entry, Generation, Index, ReadRound};
 use quorate_raft::{Body, Candidacy, Message, Raft, RaftConfig, Term};
-use testkit::protocol::laws::{Kind, Subject};
+use testkit::protocol::properties::{Kind, Subject};
 
 use crate::Cluster;
 

@@ -13,7 +13,7 @@ use super::{Broken, require};
 use crate::Random;
 use crate::workbench::{Bounds, Choice, Workbench};
 
-const DURABLE_BEFORE_SEND: &str = "Engine promise 1 (Durable before speech)";
+const DURABLE_BEFORE_SEND: &str = "Engine promise 1 (Persist before sending)";
 const PURE: &str = "Engine promise 2 (Pure)";
 const SAFE_ON_A_BAD_NETWORK: &str = "Engine promise 3 (Safe on a bad network)";
 const EVERY_REQUEST_IS_ANSWERED: &str = "Engine promise 4 (Every request is answered)";

@@ -15,8 +15,8 @@ use super::{Broken, require};
 
 const ALL_OR_NOTHING: &str = "SnapshotStorage promise 1 (All or nothing)";
 const NEWEST_WINS: &str = "SnapshotStorage promise 2 (Newest wins)";
-const READER_STAYS_WHOLE: &str = "SnapshotStorage promise 4 (A reader stays whole)";
-const RESUMABLE: &str = "SnapshotStorage promise 5 (Gone on with as it was)";
+const STABLE_READERS: &str = "SnapshotStorage promise 4 (Stable readers)";
+const RESUMABLE: &str = "SnapshotStorage promise 5 (Resumed unchanged)";
 const READ_AT: &str = "SnapshotReader::read_at (bounds)";
 
 /// Checks all guarantees that are observable through the trait.
@@ -269,7 +269,7 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     fresh: &mut impl FnMut() -> O,
 ) -> Result<(), Broken> {
     let mut open = fresh();
-    let snapshots = Snapshots::open(open(), READER_STAYS_WHOLE)?;
+    let snapshots = Snapshots::open(open(), STABLE_READERS)?;
     let old = contents(1, 40_000);
     snapshots.keep(5, &old)?;
     let reader = snapshots.newest()?;
@@ -278,11 +278,9 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
         snapshots.keep(index, &contents(index, 50_000))?;
     }
     let rest = snapshots.read(&*reader, begun.len() as u64, 4_096)?;
-    require(
-        [&begun[..], &rest[..]].concat() == old && reader.mark().index.0 == 5,
-        READER_STAYS_WHOLE,
-        || "a reader of the older snapshot read other bytes once newer ones were finished".to_owned(),
-    )?;
+    require([&begun[..], &rest[..]].concat() == old && reader.mark().index.0 == 5, STABLE_READERS, || {
+        "a reader of the older snapshot read other bytes once newer ones were finished".to_owned()
+    })?;
     snapshots.expect("with a reader of an older one open", 12, &contents(12, 50_000))
 }
 

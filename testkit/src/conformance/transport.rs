@@ -13,12 +13,12 @@ use super::waiting::TIMEOUT;
 use super::workload::identity_of;
 use super::{Broken, require};
 
-const NOTHING_INVENTED: &str = "Transport promise 1 (Nothing invented)";
+const INTEGRITY: &str = "Transport promise 1 (Integrity)";
 const ORDER: &str =
     "Transport promise 2 (a good one keeps order within a lane and loses only with a connection)";
 const BOUNDED: &str = "Transport promise 3 (Bounded)";
 const LANES: &str = "Transport promise 4 (Lanes)";
-const FOREIGN_PEERS: &str = "Transport promise 5 (Strangers are refused)";
+const FOREIGN_PEERS: &str = "Transport promise 5 (Foreign nodes are rejected)";
 const UNKNOWN_PEER: &str = "Transport::send (a frame for an unknown peer is refused)";
 
 /// Bytes that a queue may accept before it counts as unbounded.
@@ -52,7 +52,7 @@ fn cluster() -> [Identity; 3] {
 /// # Errors
 /// A description of the violation.
 pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
-    let mut trio = Trio::attach(make().await, &cluster(), NOTHING_INVENTED)?;
+    let mut trio = Trio::attach(make().await, &cluster(), INTEGRITY)?;
     for (from, to) in [(1, 2), (2, 1), (3, 2), (1, 3)] {
         trio.link(from, to).await?;
     }

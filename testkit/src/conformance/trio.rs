@@ -16,7 +16,7 @@ const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time that counts towards a timeout between 2 polls. [`Ticker`] causes a poll every few milliseconds.
 const POLL_GAP_MAX: Duration = Duration::from_millis(50);
 
-const NOTHING_INVENTED: &str = "Transport promise 1 (Nothing invented)";
+const INTEGRITY: &str = "Transport promise 1 (Integrity)";
 
 /// Returns a frame with a short head and a short body.
 pub(crate) fn frame(head: &str, body: &str) -> Frame {
@@ -148,7 +148,7 @@ impl<T: Transport> Trio<T> {
         match arrival {
             TransportEvent::Frame { from, frame } => {
                 let known = self.sent.iter().any(|sent| sent.0 == from.0 && sent.1 == to && sent.2 == frame);
-                require(known, NOTHING_INVENTED, || {
+                require(known, INTEGRITY, || {
                     let (head, body) = (frame.head.len(), frame.body.len());
                     format!(
                         "node {to} got a frame of {head} and {body} bytes from node {from}, which node {from} did not send it so"

@@ -43,7 +43,6 @@ pub(crate) enum FaultPoint {
     Bulk,
 }
 
-
 /// The fault state that a test shares with the [`Faulty`] components of 1 node.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct FaultSwitch {
@@ -216,19 +215,15 @@ impl Clock for Faulty<SystemClock> {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Faulty((self.0.timer(), self.0), self.1.clone()))
+        Box::new(Faulty(self.0.timer(), self.1.clone()))
     }
 }
 
-impl Timer for Faulty<(Box<dyn Timer>, SystemClock)> {
+impl Timer for Faulty<Box<dyn Timer>> {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        let Self((timer, clock), switch) = self;
+        let Self(timer, switch) = self;
         switch.panic_if_armed(FaultPoint::Timer);
-        if switch.stopped_at.get().is_some() {
-            Poll::Pending
-        } else {
-            timer.poll_until(cx, deadline)
-        }
+        if switch.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
     }
 }
 

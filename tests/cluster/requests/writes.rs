@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{join_all, select_all, try_join_all};
+use quorate::config::ApplyOn;
 use quorate::config::TcpConfig;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
@@ -29,7 +30,13 @@ pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Eng
             .storage(MemoryLog::new())
             .transport(listener.with_peers(id, peers.clone()).with_config(config))
             .engine::<E>()
-            .config(NodeConfig::default().command_bytes_max(command_bytes_max));
+            // An unoptimised build takes seconds to decode the command.
+            .config(
+                NodeConfig::default()
+                    .command_bytes_max(command_bytes_max)
+                    .apply_on(Some(ApplyOn::Thread))
+                    .request_timeout(Duration::from_secs(60)),
+            );
         node.start().unwrap()
     };
     let nodes: Vec<Node<Ledger>> = (1..).zip(listeners).map(start).collect();

@@ -103,7 +103,7 @@ fn options<E: Engine>() -> E::Options {
 }
 
 fn simulate<E: Engine>(seed: u64) -> Report {
-    let mut run = run_of(seed).serving(Service::new(seed, None)).telling();
+    let mut run = run_of(seed).serving(Service::new(seed, None)).logging();
     run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
         let (trace, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
         panic!(

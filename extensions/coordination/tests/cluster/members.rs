@@ -1,9 +1,10 @@
 //! Tests of requests on leaders and followers, and across restarts.
 
+use quorate::FileLog;
+use quorate::config::FileLogConfig;
 use quorate::engine::Engine;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::storage::LogStorage;
-use quorate::{FileLog, FileLogOptions};
 use quorate_coordination::{
     Command, Condition, Coordination, Done, Error, KeyRange, Put, RangeQuery, Refusal, Revision, Transaction,
 };
@@ -35,8 +36,7 @@ pub(crate) async fn requests_on_any_member_succeed<E: Engine>() {
 }
 
 fn log(directory: &std::path::Path) -> impl LogStorage + use<> {
-    let options = FileLogOptions { segment_bytes: 1 << 20, ..FileLogOptions::default() };
-    FileLog::open_with(directory, options).unwrap()
+    FileLog::open_with_config(directory, FileLogConfig::default().segment_bytes(1 << 20)).unwrap()
 }
 
 pub(crate) async fn watch_on_restarted_member_misses_no_change<E: Engine>() {

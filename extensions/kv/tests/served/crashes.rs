@@ -2,9 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::scope;
-use std::time::Instant;
 
-use crate::processes::{Cluster, MEMBERS, TWO_ELECTION_TIMEOUTS, command, wait_for};
+use crate::processes::{Cluster, MEMBERS, command, wait_for};
 
 #[test]
 fn leader_killed_and_restarted_converges() {

@@ -29,8 +29,6 @@ pub(crate) fn engine_option() -> Vec<&'static str> {
 
 /// The IDs of the initial members.
 pub(crate) const MEMBERS: [u64; 3] = [1, 2, 3];
-/// Twice the longest election timeout.
-pub(crate) const TWO_ELECTION_TIMEOUTS: Duration = Duration::from_secs(4);
 /// Timeout of steps whose duration is not under test. Generous, because the machine may be busy.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -63,7 +63,7 @@ pub(super) async fn reconcile<S: Partition, M: StateMachine>(
             continue;
         }
         let mut steps = steps(&map, group, &members);
-        if mutated("steward/settled-at-once") {
+        if mutated("reconciler/settled-at-once") {
             steps.clear();
         }
         if steps.is_empty() {
@@ -129,7 +129,7 @@ async fn first_possible<S: Partition>(
 fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
     let mut knows_the_move =
         map.placement(group).is_some_and(|placement| presence.applied_epoch >= placement.epoch);
-    knows_the_move |= mutated("steward/old-replica-promoted");
+    knows_the_move |= mutated("reconciler/old-replica-promoted");
     knows_the_move && (presence.runs || group == GroupId::ZERO)
 }
 

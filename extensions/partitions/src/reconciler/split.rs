@@ -67,7 +67,7 @@ async fn transfer_half<S: Partition>(
     while context.leads(group) {
         let step = Step::Take { manifest: manifest.clone(), offset, bytes: chunk };
         let Progress::Wants(next) = send_step(router, new_group, &step).await? else { return Ok(()) };
-        if mutated("steward/released-too-early") {
+        if mutated("reconciler/released-too-early") {
             return Ok(());
         }
         let start = usize::try_from(next).unwrap_or(usize::MAX).min(bytes.len());

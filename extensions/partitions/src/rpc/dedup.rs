@@ -46,7 +46,7 @@ impl DedupTable {
         if id.incarnation > caller.incarnation {
             *caller = Caller { incarnation: id.incarnation, ..Caller::default() };
         }
-        if mutated("exchange/duplicates-carried-out") {
+        if mutated("rpc/duplicates-executed") {
             return Admission::New;
         }
         if id.incarnation < caller.incarnation || id.number < caller.floor {

@@ -200,7 +200,7 @@ impl Actor {
                 }
             };
             let outcome = self.process.timeout(Duration::from_secs(1), change).await;
-            self.process.tell(format_args!("change {kind} of {key}, {group}, {from:?}, {host}: {outcome:?}"));
+            self.process.log(format_args!("change {kind} of {key}, {group}, {from:?}, {host}: {outcome:?}"));
         }
     }
 }

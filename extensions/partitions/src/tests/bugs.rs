@@ -21,14 +21,14 @@ const BUGS: &[Bug] = &[
     ("shard/sealed-keys-served", properties::ONE_GROUP, scripted::split_under_load::<Raft>),
     ("shard/snapshot-without-the-half", properties::ENDS, scripted::power_loss_with_sealed_half::<Raft>),
     ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
-    ("exchange/duplicates-carried-out", properties::ONCE, scripted::duplicates::<Raft>),
-    ("server/earlier-life-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
+    ("rpc/duplicates-executed", properties::ONCE, scripted::duplicates::<Raft>),
+    ("server/earlier-incarnation-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
     ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_response::<Raft>),
-    ("keeper/new-group-begun-anew", properties::VOTES, scripted::power_loss_after_first_votes::<Raft>),
-    ("keeper/new-group-begun-anew", properties::VOTES, scripted::power_loss_after_first_votes::<MultiPaxos>),
-    ("steward/released-too-early", properties::ENDS, scripted::split_under_load::<Raft>),
-    ("steward/old-replica-promoted", properties::KEPT, scripted::late_map),
-    ("steward/settled-at-once", properties::ENDS, scripted::last_copy::<Raft>),
+    ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<Raft>),
+    ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<MultiPaxos>),
+    ("reconciler/released-too-early", properties::ENDS, scripted::split_under_load::<Raft>),
+    ("reconciler/old-replica-promoted", properties::KEPT, scripted::late_map),
+    ("reconciler/settled-at-once", properties::ENDS, scripted::last_copy::<Raft>),
 ];
 
 /// The bugs that only the tests in `map::tests` catch.

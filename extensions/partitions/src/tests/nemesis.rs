@@ -11,7 +11,7 @@ use std::time::Duration;
 use consensus_api::{GroupId, NodeId};
 use node::{Host, HostConfig};
 use testkit::Random;
-use testkit::hosts::{Fault, Health, Hindrance, Hindrances, Simulation, Task};
+use testkit::hosts::{Fault, Health, ReplicaFault, ReplicaFaults, Simulation, Task};
 
 use super::{Map, Partition, Partitions};
 
@@ -92,7 +92,7 @@ pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> Fa
 /// Fault state that the nemesis shares with the hosts' programs. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct FaultState {
-    pub(crate) replica_faults: Hindrances,
+    pub(crate) replica_faults: ReplicaFaults,
     state: Arc<Mutex<State>>,
 }
 
@@ -181,7 +181,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let mut shuffle = Random::new(seed / 2).stream("deck", 0);
         kinds.sort_by_cached_key(|_| shuffle.next());
         let assigned = kinds.into_iter().skip(seed as usize % 2).step_by(2).map(|kind| (kind, 0)).collect();
-        fault_state.replica_faults.echo_within(2 * SECOND);
+        fault_state.replica_faults.replay_within(2 * SECOND);
         let (random, occurred) = (Random::new(seed).stream("storm", 0), FaultKinds::new());
         Self { sim, fault_state, random, assigned, occurred, changes: Vec::new(), upgrade_at: Duration::MAX }
     }
@@ -260,7 +260,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 self.inject_into_replica(kind, target)?;
             }
         }
-        self.sim.tell(format_args!("that was {kind:?}"));
+        self.sim.log(format_args!("that was {kind:?}"));
         Some(())
     }
 
@@ -268,19 +268,19 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let Target { host, group, peer, non_member, .. } = target;
         let duration = SECOND / 2 + self.up_to(LONG);
         match kind {
-            FaultKind::NoFrames => self.set_replica_fault(host, group, Hindrance::Deaf, duration),
-            FaultKind::Stall => self.set_replica_fault(host, group, Hindrance::Stalled, duration),
+            FaultKind::NoFrames => self.set_replica_fault(host, group, ReplicaFault::Deaf, duration),
+            FaultKind::Stall => self.set_replica_fault(host, group, ReplicaFault::Stalled, duration),
             FaultKind::LateStart => {
                 for other in newest_map(self.sim).partitions().iter().map(|partition| partition.group) {
                     if other == group || self.random.one_in(2) {
-                        self.set_replica_fault(host, other, Hindrance::Absent, duration + SECOND);
+                        self.set_replica_fault(host, other, ReplicaFault::Absent, duration + SECOND);
                     }
                 }
                 self.restart(host);
             }
             FaultKind::LostLog => {
                 self.fault_state.host_with_lost_log(group).is_none().then_some(())?;
-                self.sim.tell(format_args!("node {host} is to lose its log of group {group}"));
+                self.sim.log(format_args!("node {host} is to lose its log of group {group}"));
                 self.fault_state.state().lost_logs.insert(group, host);
                 self.fault_state.state().losses_due.insert(host, group);
                 self.restart(host);
@@ -289,20 +289,20 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             FaultKind::MoveAndBack => {
                 let replica_faults = self.fault_state.replica_faults.clone();
                 let change = self.sim.spawn(peer, async move |app, _| {
-                    let (partitions, before) = (app.partitions().clone(), replica_faults.tally().echoes);
+                    let (partitions, before) = (app.partitions().clone(), replica_faults.counts().echoes);
                     partitions.move_replica(group, host, non_member).await.is_ok()
                         && partitions.move_replica(group, non_member, host).await.is_ok()
-                        && replica_faults.tally().echoes > before
+                        && replica_faults.counts().echoes > before
                 });
                 self.changes.push((kind, change));
             }
             FaultKind::OldMap => {
-                self.set_replica_fault(host, GroupId::ZERO, Hindrance::Deaf, LONG);
+                self.set_replica_fault(host, GroupId::ZERO, ReplicaFault::Deaf, LONG);
                 self.begin_move(&target);
             }
             _ => {
                 self.begin_move(&target);
-                self.crash_when(Hindrances::is_removing);
+                self.crash_when(ReplicaFaults::is_removing);
             }
         }
         Some(())
@@ -323,8 +323,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         self.random.pick(&targets).cloned()
     }
 
-    fn set_replica_fault(&self, host: NodeId, group: GroupId, fault: Hindrance, duration: Duration) {
-        self.sim.tell(format_args!("group {group} on node {host} is {fault:?} for {duration:?}"));
+    fn set_replica_fault(&self, host: NodeId, group: GroupId, fault: ReplicaFault, duration: Duration) {
+        self.sim.log(format_args!("group {group} on node {host} is {fault:?} for {duration:?}"));
         self.fault_state.replica_faults.set(host, group, fault, self.sim.now() + duration);
     }
 
@@ -335,7 +335,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
 
     /// Disables host heartbeats on exactly `hosts`, and restarts the hosts whose setting changes.
     fn set_without_heartbeats(&mut self, hosts: Vec<NodeId>) {
-        self.sim.tell(format_args!("the nodes {hosts:?} run without host heartbeats"));
+        self.sim.log(format_args!("the nodes {hosts:?} run without host heartbeats"));
         let before = std::mem::replace(&mut self.fault_state.state().without_heartbeats, hosts.clone());
         let changed = self.sim.nodes().into_iter().filter(|it| before.contains(it) != hosts.contains(it));
         changed.for_each(|host| self.restart(host));
@@ -369,7 +369,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let leads = self.sim.app(host)?.partitions().led().iter().any(|span| span.contains(&key));
         let (host, peer) = if leads { (peer, host) } else { (host, peer) };
         let until = self.sim.now() + 2 * LONG;
-        self.set_replica_fault(host, group, Hindrance::Deaf, 2 * LONG);
+        self.set_replica_fault(host, group, ReplicaFault::Deaf, 2 * LONG);
         let change = self.sim.spawn(peer, async move |app, process| {
             let partitions = app.partitions().clone();
             partitions.split(key).await.is_ok() && process.now() < until
@@ -381,7 +381,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     }
 
     /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of its next 2 disk operations.
-    fn crash_when(&mut self, holds: fn(&Hindrances, NodeId) -> bool) {
+    fn crash_when(&mut self, holds: fn(&ReplicaFaults, NodeId) -> bool) {
         let (replica_faults, hosts) = (&self.fault_state.replica_faults, healthy(self.sim));
         let due = || hosts.iter().copied().find(|host| holds(replica_faults, *host));
         self.sim.run_until(SECOND, |_| due().is_some());
@@ -393,7 +393,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
 
     /// Records the fault kinds that have occurred.
     fn record_occurred(&mut self) {
-        let (tally, newest) = (self.fault_state.replica_faults.tally(), newest_map(self.sim));
+        let (tally, newest) = (self.fault_state.replica_faults.counts(), newest_map(self.sim));
         let map_of = |host: &NodeId| Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready());
         let is_stale = |map: Arc<Map>| {
             let hosts = |map: &Map, group| map.placement(group).map(|it| it.hosts().to_vec());

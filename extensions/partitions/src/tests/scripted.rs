@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, NodeId, Payload};
 use quorate::{MultiPaxos, Raft};
-use testkit::hosts::{Hindrance, Task, Weather};
+use testkit::hosts::{NetworkFaults, ReplicaFault, Task};
 
 use super::actors::Actor;
 use super::assert_no_violation;
@@ -165,20 +165,20 @@ pub(super) fn deposed_amid_a_split<E: TestEngine>() -> Violations {
 /// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no replica.
 pub(super) fn duplicates<E: TestEngine>() -> Violations {
     let mut world = World::filled::<E>(6, ClusterSpec::quiet(4));
-    let doubling = Weather { doubled_one_in: 1, lateness_max: 10 * SECOND, ..Weather::FAIR };
+    let doubling = NetworkFaults { doubled_one_in: 1, lateness_max: 10 * SECOND, ..NetworkFaults::RELIABLE };
     world.must(4, async |actor| actor.partitions.ready().await);
-    world.sim.set_weather(doubling.clone());
+    world.sim.set_network_faults(doubling.clone());
     world.write_all(4);
     world.sim.run_for(2 * SECOND);
     for _ in 0..4 {
         world.must(4, async |actor| actor.write(keys(&["a"])).await);
-        world.sim.set_weather(Weather::FAIR);
+        world.sim.set_network_faults(NetworkFaults::RELIABLE);
         for host in 1..=3 {
             world.sim.kill(host);
             world.sim.start(host);
         }
         world.sim.run_for(10 * SECOND);
-        world.sim.set_weather(doubling.clone());
+        world.sim.set_network_faults(doubling.clone());
     }
     world.finish()
 }
@@ -204,7 +204,11 @@ pub(super) fn lost_response<E: TestEngine>() -> Violations {
 pub(super) fn away_and_back<E: TestEngine>() -> Violations {
     let mut world = World::filled::<E>(8, ClusterSpec::busy(4));
     let group = world.group_of("a");
-    world.sim.set_weather(Weather { doubled_one_in: 10, lateness_max: SECOND, ..Weather::FAIR });
+    world.sim.set_network_faults(NetworkFaults {
+        doubled_one_in: 10,
+        lateness_max: SECOND,
+        ..NetworkFaults::RELIABLE
+    });
     for (from, to) in [(1, 4), (2, 1), (3, 2)] {
         world.must(4, async move |actor| actor.partitions.move_replica(group, from, to).await);
     }
@@ -341,7 +345,7 @@ fn command_across_seal_before_map_update_fails_as_apart() {
         world.fault_state.replica_faults.set(
             host,
             GroupId::ZERO,
-            Hindrance::Stalled,
+            ReplicaFault::Stalled,
             world.sim.now() + 20 * SECOND,
         );
     }

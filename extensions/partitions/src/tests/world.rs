@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, NodeId};
 use node::{Host, NodeConfig};
-use quorate::{MultiPaxos, MultiPaxosOptions, Raft};
+use quorate::config::MultiPaxosConfig;
+use quorate::{MultiPaxos, Raft};
 use testkit::hosts::{Boot, Setup, Simulation};
 
 use super::actors::{Actor, all_keys};
@@ -35,8 +36,8 @@ impl TestEngine for Raft {}
 
 impl TestEngine for MultiPaxos {
     /// Returns options with a small window, because each membership change fills the window.
-    fn options() -> MultiPaxosOptions {
-        MultiPaxosOptions::default().window_entries_max(8)
+    fn options() -> MultiPaxosConfig {
+        MultiPaxosConfig::default().window_entries_max(8)
     }
 }
 
@@ -200,7 +201,7 @@ impl World {
     /// Stops all faults, waits until all changes are complete, and checks all properties.
     pub(crate) fn finish(&mut self) -> Violations {
         self.history().is_over = true;
-        self.sim.calm();
+        self.sim.stop_faults();
         // Lets the requests in flight complete.
         self.sim.run_for(3 * SECOND);
         let deadline = self.sim.now() + TIMEOUT;

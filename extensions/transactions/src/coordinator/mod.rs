@@ -115,7 +115,7 @@ impl Coordinator {
     }
 
     fn observe_verdict(&self, verdict: &Verdict) {
-        if mutated("coordinator/own-commit-unheard") {
+        if mutated("coordinator/own-commit-time-ignored") {
             return;
         }
         match verdict {

@@ -159,7 +159,7 @@ impl Tablet {
             }
         });
         // The next write to these keys, including keys that were only read, must get a later timestamp than this commit.
-        if !mutated("tablet/commit-time-unheard") {
+        if !mutated("tablet/commit-time-ignored") {
             self.clock.advance(committed.unwrap_or_default());
         }
         // A name from the future has locked nothing, and gets no record.

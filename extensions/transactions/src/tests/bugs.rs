@@ -12,7 +12,7 @@ type Bug = (&'static str, Property, u64);
 const ON_THE_MODEL: [Bug; 19] = [
     ("coordinator/no-clock-bound-wait", Property::Fresh, 1),
     ("coordinator/nobody-sweeps", Property::Recovers, 0),
-    ("coordinator/own-commit-unheard", Property::Moments, 0),
+    ("coordinator/own-commit-time-ignored", Property::Moments, 0),
     ("coordinator/reader-does-not-wait", Property::RealTime, 17),
     ("coordinator/silence-taken-for-abort", Property::Atomic, 4),
     ("coordinator/undecided-taken-for-aborted", Property::Atomic, 0),
@@ -43,7 +43,7 @@ const IN_SCRIPTS: [(&str, fn()); 22] = [
     ("sweeper/round-waits-for-all", sweeping::sweeper_dead_primary_delays_only_its_own_locks),
     ("table/excess-keeps-name", scripted::named_transaction_too_large_or_unencodable_withdraws_name),
     ("tablet/blind-write-ignores-locks", blind_writes::blind_writes_have_one_order_in_all_partitions),
-    ("tablet/commit-time-unheard", tablet::lock_is_shared_by_readers_and_exclusive_for_writer),
+    ("tablet/commit-time-ignored", tablet::lock_is_shared_by_readers_and_exclusive_for_writer),
     ("tablet/late-prepare-locks", scripted::prepare_and_commit_after_abort_have_no_effect),
     ("time/any-clock-believed", scripted::clock_a_year_ahead_fails_only_its_own_transactions),
     ("timing/accepted-time-refused", clocks::majority_clock_jump_in_one_partition_blocks_no_host),

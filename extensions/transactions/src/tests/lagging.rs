@@ -1,7 +1,7 @@
 //! Transactions while the partition map or a replica lags.
 
 use consensus_api::GroupId;
-use testkit::hosts::{Hindrance, Simulation};
+use testkit::hosts::{ReplicaFault, Simulation};
 
 use super::clients::key;
 use super::faulty_route::CommandFault;
@@ -22,7 +22,7 @@ pub(super) fn transaction_across_split_with_stalled_map_commits() {
         world.fault_state.replica_faults.set(
             host,
             GroupId::ZERO,
-            Hindrance::Stalled,
+            ReplicaFault::Stalled,
             world.sim.now() + 60 * SECOND,
         );
     }

@@ -308,7 +308,7 @@ impl World {
     pub(super) fn finish_and_check(&mut self) -> Result<usize, Violation> {
         let time_unit = self.scenario.time_unit();
         self.command_faults().one_in = 0;
-        self.sim.calm();
+        self.sim.stop_faults();
         (0..KEYS).for_each(|it| self.model.stall(&key(it), Duration::ZERO));
         let (shared_state, commits) = (self.shared_state.clone(), |shared_state: &Mutex<ClientState>| {
             shared_state.lock().unwrap().history.commits()

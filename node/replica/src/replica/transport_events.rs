@@ -192,7 +192,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::ReadAnswer { incarnation, id, index } => {
                 // A response to an earlier incarnation of this node must not complete a read of this incarnation.
                 let mut is_for_this_one = incarnation == own;
-                is_for_this_one |= mutated("node/answer-to-an-earlier-life");
+                is_for_this_one |= mutated("node/response-to-earlier-incarnation");
                 if is_for_this_one {
                     self.requests.reads.response_received(self.cx.now, id, index);
                 }

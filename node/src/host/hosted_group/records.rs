@@ -67,7 +67,7 @@ impl HostedGroup {
                 peer.link.echoed_at.into_iter().for_each(|at| replica.record_host_heartbeat(*node, at));
             }
         }
-        if mutated("host/pulses-not-heard") {
+        if mutated("host/heartbeats-not-counted") {
             return;
         }
         if let Some(leader_position) =
@@ -90,7 +90,7 @@ impl HostedGroup {
         let state = peers.link(leader).map(|link| link.state).unwrap_or_default();
         let mut is_matching =
             leader_position.is_followed(engine_status) && engine_status.commit == leader_position.commit;
-        is_matching |= mutated("host/rests-anywhere");
+        is_matching |= mutated("host/quiesces-at-any-index");
         if state == LinkState::TimedOut || state == LinkState::Confirmed && is_matching {
             self.wake_at = Time::MAX;
             return state == LinkState::Confirmed;
@@ -141,7 +141,7 @@ impl HostedGroup {
 
     /// Withdraws this leader's quiescence record from all hosts.
     pub(crate) fn withdraw(&mut self) {
-        self.has_published &= !mutated("host/listed-for-ever");
+        self.has_published &= !mutated("host/quiescence-record-kept");
         if !std::mem::take(&mut self.has_published) {
             return;
         }

@@ -13,7 +13,7 @@ fn with_disk_of_third(store: u128) -> Membership {
 /// the new disk accepts below the promised ballot, so the member has to promise again.
 #[test]
 fn promise_of_replaced_disk_is_discarded() {
-    let mut cluster = Cluster::founded(with_disk_of_third(7), 1);
+    let mut cluster = Cluster::with_members(with_disk_of_third(7), 1);
     let ballot = cluster.begin_ballot(5);
     let prepares = cluster.take(is_prepare);
     let ask = |cluster: &mut Cluster, id| {

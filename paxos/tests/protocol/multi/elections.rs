@@ -29,7 +29,7 @@ fn two_candidates_in_same_round_elect_higher_node_id() {
 fn duelling_candidates_elect_leader() {
     let mut slow = 0;
     for seed in 0..200 {
-        let mut cluster = Cluster::founded(voters(1..=3), seed);
+        let mut cluster = Cluster::with_members(voters(1..=3), seed);
         let mut rounds = 0;
         while cluster.leader().is_none() {
             rounds += 1;
@@ -115,7 +115,7 @@ fn flexible_quorums_commit_with_two_of_five_and_elect_with_four() {
 /// A node id is not a position in a list.
 #[test]
 fn cluster_with_sparse_node_ids_commits() {
-    let mut cluster = Cluster::founded(voters([1, 2, 1 << 40]), 1);
+    let mut cluster = Cluster::with_members(voters([1, 2, 1 << 40]), 1);
     cluster.elect(1 << 40);
     cluster.write_many(1 << 40, 3);
     assert_eq!(cluster.commit(1 << 40), 4);

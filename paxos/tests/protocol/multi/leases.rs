@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus_api::{Engine, EntryKind, Generation, Index};
 use quorate_paxos::Body;
-use testkit::protocol::laws::Subject as _;
+use testkit::protocol::properties::Subject as _;
 
 use crate::multi::{
     Cluster, ClusterExt, MultiPaxosSubject, Packet, ballot, is_promise, is_take_over, sizes, timing, voters,

@@ -9,7 +9,7 @@ mod disks;
 mod elections;
 /// The tests that all leader-based engines share.
 mod leader_properties {
-    testkit::laws_of_leaders!(crate::multi::MultiPaxosSubject);
+    testkit::leader_tests!(crate::multi::MultiPaxosSubject);
 }
 mod learning;
 mod leases;
@@ -23,7 +23,7 @@ mod transfers;
 
 use consensus_api::{Entry, Generation, Index, NodeId, ReadRound};
 use quorate_paxos::{Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums};
-use testkit::protocol::laws::{Kind, Subject};
+use testkit::protocol::properties::{Kind, Subject};
 
 pub(crate) use testkit::protocol::{timing, value, voters};
 

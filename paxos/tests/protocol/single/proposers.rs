@@ -201,7 +201,7 @@ fn duelling_proposers_all_commit() {
     let mut slowest = Duration::ZERO;
     let duels = 300;
     for seed in 0..duels {
-        let mut cluster = Cluster::founded(voters(1..=3), seed);
+        let mut cluster = Cluster::with_members(voters(1..=3), seed);
         cluster.exchange_status();
         let all: BTreeSet<ProposalId> = [1, 2, 3].map(|id| cluster.propose(id)).into();
         // Symmetric timing: each message and each write takes 1 ms.

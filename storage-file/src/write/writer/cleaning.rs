@@ -91,7 +91,7 @@ impl Writer {
         // A segment that copies have started must not trigger more copies, or copying might never end.
         let has_begun_one = !std::mem::replace(&mut self.cleaning.is_planned, true);
         self.cleaning.segments_of_copies += u64::from(has_begun_one);
-        if mutated("file/copy-waits-for-room") {
+        if mutated("file/copy-waits-for-space") {
             return;
         }
         if !self.group.is_done() {

@@ -211,7 +211,7 @@ impl<O: Clone> Bootstrap<O> {
     /// Returns the initial membership with all store IDs, once they are known.
     fn complete(&self, own: StoreId) -> Option<Membership> {
         let mut knows_all = self.missing().is_empty();
-        knows_all |= mutated("node/founded-without-all") && !self.responded.is_empty();
+        knows_all |= mutated("node/bootstrap-without-all-members") && !self.responded.is_empty();
         if !knows_all {
             return None;
         }

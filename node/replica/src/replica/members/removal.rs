@@ -117,7 +117,7 @@ impl RemovalDetector {
     /// Records that node `by`, which has reached entry `as_of`, does not know this node.
     fn reported_by(&mut self, now: Time, by: NodeId, as_of: Index) {
         let mut may_know = self.members.contains(self.me) && self.members.contains(by) && as_of >= self.at;
-        may_know |= mutated("node/removed-by-whoever-says-so");
+        may_know |= mutated("node/removal-from-any-sender");
         if may_know {
             self.removed = Some((Removal { at: as_of, told_by: Some(by) }, now));
         }
