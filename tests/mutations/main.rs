@@ -3,7 +3,7 @@
 //! By default only a sample runs. This command regenerates the whole table in `docs/dev/seeded-bugs.md`:
 //!
 //! ```sh
-//! QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations -- --ignored
+//! QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations full_table -- --ignored
 //! ```
 
 mod alone;
@@ -82,6 +82,12 @@ fn names_in(directory: &Path, names: &mut BTreeSet<String>) {
             names.extend(found.map(|(name, _)| name.to_owned()));
         }
     }
+}
+
+#[test]
+#[ignore = "builds and runs the tests of several crates"]
+fn each_bug_is_detected_by_some_layer() {
+    assert_eq!(table::undetected(), [""; 0]);
 }
 
 #[test]

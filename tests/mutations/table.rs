@@ -35,10 +35,11 @@ before the leader reaches it again. Tests of the protocol stage them.
 The [store for coordination](testing.md#the-store-for-coordination) has bugs of its own, which only its unit tests can switch on.
 [Their table](../../extensions/coordination/src/tests/bugs.rs) names the property that catches each.
 
-A program writes this page. Run it after a change of the catalogue (`tests/mutations/catalogue.rs`):
+`cargo xtask full seeded-bugs-all` checks that each bug is caught, and stops at the first seed or test that catches it.
+A program that runs all layers writes this page, which takes hours. Run it after a change of the catalogue (`tests/mutations/catalogue.rs`):
 
 ```sh
-QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations -- --ignored
+QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations full_table -- --ignored
 ```
 
 `QUORATE_BUGS=raft/vote,quorum` tries only the bugs whose names contain one of these, and updates their rows. `QUORATE_SEEDS=50` limits the seeds.
@@ -47,31 +48,75 @@ QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations -- --
 |---|---|---|---|---|
 ";
 
-/// Runs every layer against every bug, and writes the page if `QUORATE_BLESS` is set.
-pub(crate) fn write() {
+/// Returns the bugs that `QUORATE_BUGS` selects; all by default.
+fn chosen() -> Vec<Mutation> {
     let chosen = std::env::var("QUORATE_BUGS").unwrap_or_default();
     let is_chosen = |name: &str| chosen.split(',').any(|part| name.contains(part));
-    let bugs: Vec<Mutation> = ALL.iter().filter(|bug| is_chosen(bug.name)).copied().collect();
-    let parts: BTreeSet<&str> = bugs.iter().map(|bug| bug.part()).collect();
-    for suite in parts.into_iter().flat_map(tested::suites) {
-        assert_eq!(tested::failing(suite.1, None), Some(0), "the tests must pass without bugs: {suite:?}");
-    }
-    std::panic::set_hook(Box::new(|_| {})); // from here on, the bugs are expected to fail assertions
-    let (next, rows) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    ALL.iter().filter(|bug| is_chosen(bug.name)).copied().collect()
+}
+
+/// Calls `work` for each bug, on all processors. Returns the results by the name of the bug.
+fn for_each<T: Send>(bugs: &[Mutation], work: impl Fn(Mutation) -> T + Sync) -> BTreeMap<&'static str, T> {
+    std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
+    let (next, results) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     thread::scope(|scope| {
         for _ in 0..cores {
             scope.spawn(|| {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let row = row(*bug);
-                    eprint!("{row}");
-                    rows.lock().expect("no row panics").insert(bug.name, row);
+                    let result = work(*bug);
+                    results.lock().expect("no worker panics").insert(bug.name, result);
                 }
             });
         }
     });
     drop(std::panic::take_hook());
-    let rows = rows.into_inner().expect("no row panics");
+    results.into_inner().expect("no worker panics")
+}
+
+/// Returns the bugs that no layer detects.
+pub(crate) fn undetected() -> Vec<&'static str> {
+    let page = fs::read_to_string(tests::root().join(PAGE)).expect("the page exists");
+    let detections = for_each(&chosen(), |bug| {
+        let row = page.lines().find(|line| line.starts_with(&format!("| `{}` ", bug.name)));
+        let detection = first_detection(bug, row.is_some_and(is_detected_by_simulator));
+        eprintln!("{}: {}", bug.name, detection.as_deref().unwrap_or("NOT DETECTED"));
+        detection
+    });
+    detections.into_iter().filter(|(_, detection)| detection.is_none()).map(|(name, _)| name).collect()
+}
+
+/// Describes the first seed or test that detects `bug`. The simulator runs only if the page says that it can detect the bug.
+fn first_detection(bug: Mutation, uses_simulator: bool) -> Option<String> {
+    if uses_simulator && let Some((seed, engine, property)) = search_seeds(bug, 0, SEEDS_MAX).first {
+        return Some(format!("seed {seed}, {engine}: {property}"));
+    }
+    [&[][..], &["--ignored"]].into_iter().find_map(|selection| {
+        tested::suites(bug.part()).iter().find_map(|(layer, suite)| {
+            let test = tested::first_failure(suite, Some(bug.name), selection)?;
+            let fails_without_bug =
+                tested::first_failure(suite, None, &["--include-ignored", "--exact", &test]).is_some();
+            (!fails_without_bug).then(|| format!("{layer}: {test}"))
+        })
+    })
+}
+
+fn is_detected_by_simulator(row: &str) -> bool {
+    row.split(" | ").nth(2).is_some_and(|cell| !cell.starts_with("none") && cell != "–")
+}
+
+/// Runs every layer against every bug, and writes the page if `QUORATE_BLESS` is set.
+pub(crate) fn write() {
+    let bugs = chosen();
+    let parts: BTreeSet<&str> = bugs.iter().map(|bug| bug.part()).collect();
+    for suite in parts.into_iter().flat_map(tested::suites) {
+        assert_eq!(tested::failing(suite.1, None), Some(0), "the tests must pass without bugs: {suite:?}");
+    }
+    let rows = for_each(&bugs, |bug| {
+        let row = row(bug);
+        eprint!("{row}");
+        row
+    });
     let file = tests::root().join(PAGE);
     let before = fs::read_to_string(&file).unwrap_or_default();
     let kept = |name: &str| before.lines().find(|line| line.starts_with(&format!("| `{name}` ")));
@@ -121,9 +166,8 @@ pub(crate) fn rows(page: &str) -> Vec<(String, bool)> {
     rows.map(|row| {
         let cells: Vec<&str> = row.split(" | ").collect();
         let name = cells[0].trim_end_matches('`').to_owned();
-        let simulated = !cells[2].starts_with("none") && cells[2] != "–";
         let tested = cells[4].trim_end_matches(" |").split(", ").any(|layer| !layer.ends_with(": none"));
-        (name, simulated || tested)
+        (name, is_detected_by_simulator(row) || tested)
     })
     .collect()
 }

@@ -1,7 +1,9 @@
 //! Runs a crate's tests in a child process, with one seeded bug enabled.
 
-use std::io::Read;
-use std::process::{Command, Stdio};
+use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -41,30 +43,51 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
     }
 }
 
-/// Returns the number of tests in `suite` that fail with `mutation` enabled, or `None` if the suite times out.
-pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
-    let cargo_test = |option: &str| {
+/// Builds `suite`, so that the build does not count towards the timeout. Returns the command that runs the suite with `mutation` enabled.
+fn cargo_test(suite: &[&str], mutation: Option<&str>) -> Command {
+    let cargo = || {
         let mut command = Command::new(env!("CARGO"));
-        command
-            .args(["--config", ".cargo/optimised.toml", "test", option])
-            .args(suite)
-            .current_dir(tests::root());
+        command.args(["--config", ".cargo/optimised.toml", "test"]).args(suite).current_dir(tests::root());
         command
     };
-    // The build must not count towards the time limit.
-    assert!(
-        cargo_test("--no-run").output().expect("cargo runs").status.success(),
-        "{suite:?} does not build"
-    );
-    let mut command = cargo_test("--no-fail-fast");
+    let built = cargo().arg("--no-run").output().expect("cargo runs");
+    assert!(built.status.success(), "{suite:?} does not build: {}", String::from_utf8_lossy(&built.stderr));
+    let mut command = cargo();
+    // The suites expect a range in QUORATE_SEEDS, not a count.
+    command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS");
+    command.envs(mutation.map(|name| ("QUORATE_MUTATION", name)));
+    command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped()).process_group(0);
+    command
+}
+
+/// Kills Cargo and the test binary that it runs.
+fn kill(mut cargo: Child) {
+    let group = format!("kill -s KILL -- -{}", cargo.id());
+    Command::new("sh").args(["-c", &group]).stderr(Stdio::null()).status().expect("sh runs");
+    cargo.wait().expect("cargo can be waited for");
+}
+
+/// Runs `suite` until a test fails, and returns the name of that test. `arguments` go to the test binaries.
+pub(crate) fn first_failure(suite: &[&str], mutation: Option<&str>, arguments: &[&str]) -> Option<String> {
+    let mut child = cargo_test(suite, mutation).arg("--").args(arguments).spawn().expect("cargo runs");
+    let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+    let (sender, failure) = mpsc::channel();
+    thread::spawn(move || {
+        let name = |line: String| Some(line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?.to_owned());
+        sender.send({ lines }.find_map(name))
+    });
+    let failure = failure.recv_timeout(TIME_MAX).ok().flatten();
+    kill(child);
+    failure
+}
+
+/// Returns the number of tests in `suite` that fail with `mutation` enabled, or `None` if the suite times out.
+pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
+    let mut command = cargo_test(suite, mutation);
+    command.arg("--no-fail-fast");
     // The long tests of groups would take minutes for each bug.
     if !suite.contains(&"groups::") {
         command.args(["--", "--include-ignored"]);
-    }
-    command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS"); // the suites expect a range in QUORATE_SEEDS, not a count
-    command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped());
-    if let Some(name) = mutation {
-        command.env("QUORATE_MUTATION", name);
     }
     let mut child = command.spawn().expect("cargo runs");
     let mut message = child.stdout.take().expect("it is piped");
@@ -75,7 +98,7 @@ pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
     let begin = Instant::now();
     while child.try_wait().expect("it can be waited for").is_none() {
         if begin.elapsed() > TIME_MAX {
-            child.kill().expect("it can be stopped");
+            kill(child);
             return None;
         }
         thread::sleep(Duration::from_millis(50));

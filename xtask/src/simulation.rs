@@ -57,8 +57,12 @@ pub(crate) fn seeded_bugs(project: &Project) -> Result<()> {
 /// Checks that a simulator or a test catches each seeded bug.
 pub(crate) fn all_seeded_bugs(project: &Project) -> Result<()> {
     let sh = project.shell()?;
-    // The only test takes hours and prints its progress, so it runs without nextest's timeouts.
-    Ok(cmd!(sh, "cargo test -q {PROOF_BUILD...} --test mutations -- --ignored --nocapture").run()?)
+    // The test prints its progress, which nextest would hide.
+    let test = "each_bug_is_detected_by_some_layer";
+    let output =
+        cmd!(sh, "cargo test -q {PROOF_BUILD...} --test mutations {test} -- --ignored --nocapture").read()?;
+    ensure!(output.contains(" 1 passed"), "no test is named {test}");
+    Ok(())
 }
 
 fn run_optimised(sh: &Shell, suites: &[&str], which: Which) -> Result<()> {
