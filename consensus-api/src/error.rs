@@ -82,7 +82,7 @@ impl StartError {
     /// Creates the error for a missing snapshot: the log of `node` requires a snapshot at index `marked`, but the newest is at `newest`.
     pub fn snapshot_missing(node: NodeId, marked: Index, newest: Index) -> Self {
         let problem = format!(
-            "it continues a snapshot of entry {marked}, but the newest there is of {newest}; restore the snapshot file, or remove this node and add it again with an empty folder"
+            "it continues a snapshot of entry {marked}, but the newest there is of {newest}; restore the snapshot file, or remove this node and add it again with an empty directory"
         );
         Self::Log { node, problem }
     }
@@ -117,7 +117,7 @@ pub enum Error {
     },
     /// Too many requests are in flight. **The request had no effect.** Retry the request later.
     #[error(
-        "the node is busy: {bytes_max} bytes of requests are under way; it did not happen, try again later"
+        "the node is busy: {bytes_max} bytes of requests are in flight; it did not happen, try again later"
     )]
     Busy {
         /// The node's budget for requests in flight, in bytes.
@@ -257,7 +257,7 @@ pub enum StorageError {
         supported: u32,
     },
     /// Another process has the directory open.
-    #[error("{} is in use by another process; stop that one, or choose another folder", path.display())]
+    #[error("{} is in use by another process; stop that one, or choose another directory", path.display())]
     Locked {
         /// The locked directory.
         path: PathBuf,

@@ -22,7 +22,7 @@ use crate::Message;
 use crate::raft::{Raft, State};
 
 const TOO_EARLY: &str = "this leader has yet to commit the first entry of its term; ask again in a moment";
-const TRANSFER_IN_PROGRESS: &str = "leadership is being handed over; ask again in a moment";
+const TRANSFER_IN_PROGRESS: &str = "a leadership transfer is in progress; retry in a moment";
 
 impl Raft {
     /// Handles [`Event::ChangeMembership`](consensus_api::Event::ChangeMembership).

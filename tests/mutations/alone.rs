@@ -31,9 +31,9 @@ const ROWS: &[Row] = &[
     ("monotony", "raft/commit-goes-back", "round, commit and applied never go back"),
     ("order", "node/last-in-first-out", "first in, first out"),
     ("outsiders", "node/another-disk-takes-part", "a wiped disk takes no part until its node is added again"),
-    ("sessions", "node/answers-not-remembered", "no numbered command is carried out twice"),
+    ("sessions", "node/answers-not-remembered", "no numbered command is applied twice"),
     ("speech", "raft/vote-before-sync", "votes are durable before they are cast"),
-    ("transfers", "raft/transfer-done-once-requested", "leadership that was handed over has changed hands"),
+    ("transfers", "raft/transfer-done-once-requested", "a completed leadership transfer has changed the leader"),
 ];
 
 /// Number of events in the fault phase of each seed.

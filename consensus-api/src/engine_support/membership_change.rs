@@ -30,7 +30,7 @@ struct Change {
     catch_up: Option<CatchUp>,
 }
 
-const CHANGE_IN_PROGRESS: &str = "another change of membership is under way; ask again when it is done";
+const CHANGE_IN_PROGRESS: &str = "another membership change is in progress; retry when it has completed";
 
 impl MembershipChange {
     /// The rejection while another change is in progress that may take long.

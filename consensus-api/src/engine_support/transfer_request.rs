@@ -16,10 +16,10 @@ pub struct TransferRequest {
 impl TransferRequest {
     /// The rejection while another transfer is in progress.
     pub const IN_PROGRESS: Refusal =
-        Refusal::Invalid("leadership is being handed over already; ask again in a moment");
+        Refusal::Invalid("another leadership transfer is in progress; retry in a moment");
     /// The rejection during a change of the voters, which could remove the target during the transfer (etcd#11417).
     pub const CHANGING: Refusal =
-        Refusal::Invalid("a change of membership is under way; ask again when it is done");
+        Refusal::Invalid("a membership change is in progress; retry when it has completed");
     /// The temporary rejection while a membership entry that only updates member details is being committed. The node retries the request.
     pub const SETTLING: Refusal =
         Refusal::NotYet("a change of membership is about to be done; ask again in a moment");

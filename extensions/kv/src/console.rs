@@ -17,7 +17,7 @@ pub(crate) fn warn(message: impl Display) {
 const REMEDIES: [(&str, &str); 5] = [
     ("open it with `RecoveryMode::AcceptMoved`", "start it with --accept-moved-data"),
     ("open it with `FileLogConfig::files_renumbered`", "start it with --accept-moved-data each time"),
-    ("open the folder with RecoveryMode::Quarantine", "start it with --rejoin-if-damaged"),
+    ("open the directory with RecoveryMode::Quarantine", "start it with --rejoin-if-damaged"),
     ("set one with `ClientAccess`", "set --client-secret-file"),
     ("set one with `StatusPageConfig::password`", "set --requirepass-file"),
 ];

@@ -15,12 +15,12 @@ fn transfer_and_membership_change_exclude_each_other() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[1, 2], &[]);
     let refused = cluster.transfer(1, Some(3));
-    assert!(cluster.refusal(1, refused).contains("a change of membership is under way"));
+    assert!(cluster.refusal(1, refused).contains("a membership change is in progress"));
     cluster.settle();
     assert!(cluster.is_completed(1, change));
     cluster.transfer(1, Some(2));
     let refused = cluster.change(1, &[1], &[]);
-    assert!(cluster.refusal(1, refused).contains("leadership is being handed over"));
+    assert!(cluster.refusal(1, refused).contains("a leadership transfer is in progress"));
     cluster.settle();
     let next = cluster.change(2, &[2], &[]);
     cluster.settle();

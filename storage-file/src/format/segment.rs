@@ -263,7 +263,7 @@ pub(crate) fn with_store_id(mut error: StorageError, store: Option<StoreId>) -> 
 }
 
 /// Remedy that ends every error message about a damaged log.
-pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open the folder with RecoveryMode::Quarantine; \
+pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open the directory with RecoveryMode::Quarantine; \
                                  if no majority is left to readmit it, keep the directory: the data before the damage can be saved";
 
 /// Suffix of a temporary file. A complete file is renamed, and a start removes the remaining temporary files.

@@ -38,7 +38,7 @@ pub(super) fn unanswered(
 pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
     if let Some(twice) = ledger.doubled.iter().find(|command| **command & IN_SESSION != 0) {
         let what = format!("command {} was", twice & !IN_SESSION);
-        return violated("no numbered command is carried out twice", what);
+        return violated("no numbered command is applied twice", what);
     }
     for (ticket, request) in session_requests.requests().filter(|(_, request)| request.session.is_some()) {
         let Some(answer) = &request.answer else { continue };

@@ -32,6 +32,6 @@ impl Transfers {
             to.map_or(led.round > since.round, |transfer_target| led.node == transfer_target)
         };
         let has_led = self.led.range(since..).any(is_successor);
-        require(has_led, "leadership that was handed over has changed hands", || format!("{asked:?}"))
+        require(has_led, "a completed leadership transfer has changed the leader", || format!("{asked:?}"))
     }
 }

@@ -22,7 +22,7 @@ fn directory_in_use_prevents_start() {
     second.args(["--listen", &format!("127.0.0.1:{client}"), "--peer-listen", &format!("127.0.0.1:{peers}")]);
     let output = refused(&mut second);
     assert!(
-        output.contains("is in use by another process; stop that one, or choose another folder"),
+        output.contains("is in use by another process; stop that one, or choose another directory"),
         "{output}"
     );
 }

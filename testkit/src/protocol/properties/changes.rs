@@ -90,7 +90,7 @@ pub fn invalid_change_is_refused_with_reason<S: Subject>() {
         assert!(cluster.is_completed(1, same), "what is so already is done");
         let change = cluster.change_to(1, voters(1..=4));
         assert!(
-            refusal(&mut cluster, 1, voters([1, 2])).contains("another change of membership is under way")
+            refusal(&mut cluster, 1, voters([1, 2])).contains("another membership change is in progress")
         );
         cluster.run(Duration::from_secs(3));
         assert!(cluster.is_completed(1, change));

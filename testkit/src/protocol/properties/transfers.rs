@@ -67,7 +67,7 @@ pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
     assert!(cluster.is_completed(1, itself), "it leads already");
     let first = cluster.transfer(1, Some(2));
     let second = cluster.transfer(1, Some(3));
-    assert!(cluster.refusal(1, second).contains("handed over already"));
+    assert!(cluster.refusal(1, second).contains("another leadership transfer is in progress"));
     cluster.settle();
     assert!(cluster.is_completed(1, first));
 }
