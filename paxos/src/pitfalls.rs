@@ -40,6 +40,6 @@
 //! | 35 | a snapshot with the wrong members or index | `restart_recovers_membership_from_snapshot`, `snapshot_during_pending_change_keeps_both_memberships` | |
 //! | 36 | a whole log in one message | `long_report_is_sent_in_bounded_frames`, `restarted_member_catches_up_in_bounded_frames`, `noop_range_is_limited_to_entries_per_frame` | |
 //! | 37 | a failed write is tried again, or memory is ahead of the disk | `failed_write_or_sync_is_reported_once_and_poisons_log`, `log_write_failure_stops_only_that_node` | `file/failed-sync-believed` |
-//! | 38 | messages of another cluster are accepted | `another_cluster`, `another_engine`; within a cluster, messages from nodes that are not members are handled, because all members may have changed while this node was offline, but their votes never count: `message_with_foreign_ballot_or_invalid_entry_is_ignored` | |
+//! | 38 | messages of another cluster are accepted | `other_cluster_is_refused`, `other_engine_is_refused`; within a cluster, messages from nodes that are not members are handled, because all members may have changed while this node was offline, but their votes never count: `message_with_foreign_ballot_or_invalid_entry_is_ignored` | |
 //! | 39 | node ids used as positions in a list | `cluster_with_sparse_node_ids_commits` | |
 //! | 40 | applying depends on clock or hash order | a state machine is given neither; states are compared at every index: `same_seed_gives_same_trace` | |
