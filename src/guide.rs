@@ -1,4 +1,4 @@
-//! The manual. Its pages are also files, in the folder `docs` of the repository.
+//! The manual. Its pages are also files, in the directory `docs` of the repository.
 //!
 //! | guide | |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | [Writing a state machine](state_machine) | what `apply` must never do, large and on-disk state, following changes |
 //! | [Writes, reads and errors](requests) | which read level to choose; whether a failed request happened, and may be retried |
 //! | [Clients](clients) | exactly-once clients in other processes, their limits, and how to secure their port |
-//! | [Groups](groups) | thousands of logs in one process, with one folder and one port |
+//! | [Groups](groups) | thousands of logs in one process, with one directory and one port |
 //! | [Partitions](partitions), [Transactions](transactions) | one state over many groups, and commits that span them |
 //! | [Coordination](coordination) | locks, elections, leases, watches and settings for the instances of a service |
 //! | [Engines](engines) | Raft, Multi-Paxos or leaderless Paxos, and how to switch |
@@ -21,7 +21,7 @@
 //! | [An operator's day](operating) | first start, a new machine, a dead one, backup, upgrade, restore |
 //! | [Membership](membership) | adding, replacing, moving and removing nodes |
 //! | [Discovery](discovery) | machines that find each other, and replace dead members |
-//! | [Monitoring](monitoring) | whether the cluster is healthy, and what says why not |
+//! | [Monitoring](monitoring) | whether the cluster is healthy, and how to find the cause if it is not |
 //! | [Recovery](recovery) | damaged and lost disks, a lost majority, backups |
 //! | [Storage errors](storage_errors) | what each message of the log means |
 //! | [Upgrading](upgrading) | new versions of your service and of quorate |
@@ -58,7 +58,7 @@ pages! {
     requests "requests",
     clients "clients",
     groups "groups",
-    // The crates of these three test their examples, so that this one's examples need not build them.
+    // The extension crates test the examples of these 3 pages, so that this crate's doctests need not build those crates.
     #[cfg(not(doctest))] partitions "partitions",
     #[cfg(not(doctest))] transactions "transactions",
     #[cfg(not(doctest))] coordination "coordination",

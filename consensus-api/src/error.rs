@@ -245,7 +245,7 @@ pub enum StorageError {
         remedy: &'static str,
     },
     /// The format is newer than this program, or no longer supported.
-    #[error("{} has format version {found}; {}", path.display(), which_program(*found, *oldest, *supported))]
+    #[error("{} has format version {found}; {}", path.display(), version_remedy(*found, *oldest, *supported))]
     Version {
         /// The file with the unsupported format.
         path: PathBuf,
@@ -280,7 +280,7 @@ pub enum StorageError {
 }
 
 /// Returns the remedy for a file with the unsupported format version `found`.
-fn which_program(found: u32, oldest: u32, supported: u32) -> String {
+fn version_remedy(found: u32, oldest: u32, supported: u32) -> String {
     if found < oldest {
         return format!("this program reads version {oldest} and later, use the one that wrote it");
     }

@@ -11,7 +11,7 @@ pub const fn majority(members: usize) -> usize {
 }
 
 /// Returns [`majority`], unless a seeded bug is enabled.
-fn needed(members: usize) -> usize {
+fn quorum_size(members: usize) -> usize {
     if mutated("quorum/one-short") {
         return members.div_ceil(2);
     }
@@ -20,7 +20,7 @@ fn needed(members: usize) -> usize {
 
 /// Returns whether `holds` is true for a majority of `members`. Always `false` for an empty set.
 pub fn majority_holds(members: &[NodeId], mut holds: impl FnMut(NodeId) -> bool) -> bool {
-    members.iter().filter(|member| holds(**member)).count() >= needed(members.len())
+    members.iter().filter(|member| holds(**member)).count() >= quorum_size(members.len())
 }
 
 /// Returns the largest value that a majority of `members` has reached, or `None` for an empty set. `reached` returns each member's value.
@@ -35,12 +35,12 @@ pub fn majority_reached<V: Ord + Copy>(
     if let &[a, b, c] = members {
         let (a, b, c) = (reached(a), reached(b), reached(c));
         let (high, low) = (a.max(b), a.min(b));
-        return [high.max(c), high.min(c).max(low), low.min(c)].get(needed(3) - 1).copied();
+        return [high.max(c), high.min(c).max(low), low.min(c)].get(quorum_size(3) - 1).copied();
     }
     scratch.clear();
     scratch.extend(members.iter().map(|member| reached(*member)));
     scratch.sort_unstable_by(|a, b| b.cmp(a));
-    scratch.get(needed(members.len()) - 1).copied()
+    scratch.get(quorum_size(members.len()) - 1).copied()
 }
 
 /// Returns whether flexible quorums always intersect: whether every `first` of the `members` share a member with every `second` of them
@@ -91,10 +91,10 @@ mod tests {
             for first in 0..=9 {
                 for second in 0..=9 {
                     let sets = |size| (0_u32..1 << members).filter(move |set| set.count_ones() == size);
-                    let meet = first as usize <= members
+                    let always_intersect = first as usize <= members
                         && second as usize <= members
                         && sets(first).all(|a| sets(second).all(|b| a & b != 0));
-                    assert_eq!(intersect(members, first as usize, second as usize), meet);
+                    assert_eq!(intersect(members, first as usize, second as usize), always_intersect);
                 }
             }
         }

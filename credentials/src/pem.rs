@@ -46,9 +46,9 @@ pub fn certificates(bytes: &[u8], what: &str) -> Result<Vec<CertificateDer<'stat
     if !found.is_empty() {
         return Ok(found);
     }
-    let whole = CertificateDer::from(bytes);
-    if sections.is_empty() && ParsedCertificate::try_from(&whole).is_ok() {
-        return Ok(vec![whole.into_owned()]);
+    let der = CertificateDer::from(bytes);
+    if sections.is_empty() && ParsedCertificate::try_from(&der).is_ok() {
+        return Ok(vec![der.into_owned()]);
     }
     let is_key = match sections[..] {
         [] => !is_pkcs_12(bytes) && PrivateKeyDer::try_from(bytes).is_ok(),
@@ -80,9 +80,9 @@ pub fn private_key(bytes: &[u8], what: &str) -> Result<PrivateKeyDer<'static>, T
         let key = PrivateKeyDer::from_pem_slice(key.canonical().as_bytes());
         return key.map_err(|error| parse_error(format!("{error}; {GIVE_KEY}")));
     }
-    let whole = CertificateDer::from(bytes);
+    let der = CertificateDer::from(bytes);
     if sections.iter().any(|section| section.label == CERTIFICATE)
-        || ParsedCertificate::try_from(&whole).is_ok()
+        || ParsedCertificate::try_from(&der).is_ok()
     {
         return Err(parse_error(format!(
             "it holds a certificate; {GIVE_KEY}: were the two files exchanged?"
@@ -132,16 +132,16 @@ fn is_pkcs_12(bytes: &[u8]) -> bool {
 fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
     let mut sections = Vec::new();
     let mut rest = text;
-    while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let Some((label, inner)) = begun.split_once(DASHES) else {
+    while let Some((_, after_begin)) = rest.split_once(BEGIN) {
+        let Some((label, inner)) = after_begin.split_once(DASHES) else {
             return Err("the line that begins with -----BEGIN is not whole; copy the file again".to_owned());
         };
         let end = format!("-----END {label}-----");
-        let Some((body, behind)) = inner.split_once(end.as_str()) else {
+        let Some((body, tail)) = inner.split_once(end.as_str()) else {
             return Err(format!("the line {end} is missing; copy the file again, to its end"));
         };
         sections.push(Section { label, body });
-        rest = behind;
+        rest = tail;
     }
     Ok(sections)
 }

@@ -32,7 +32,7 @@ pub const PROOF_BYTES: usize = 32;
 pub struct Secret {
     key: Key,
     /// The key that earlier versions derive from the raw bytes of a file in UTF-16 or with a byte order mark. Proofs with this key are valid too.
-    as_saved: Option<Key>,
+    legacy_key: Option<Key>,
 }
 
 /// The HMAC key of a proof.
@@ -54,7 +54,7 @@ impl Secret {
     /// # Errors
     /// If the secret is too short or too long.
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, TransportError> {
-        Ok(Self { key: Key::new(bytes.as_ref())?, as_saved: None })
+        Ok(Self { key: Key::new(bytes.as_ref())?, legacy_key: None })
     }
 
     /// Reads a secret from a file. Leading and trailing white space and the file's text encoding do not matter.
@@ -69,24 +69,25 @@ impl Secret {
                 "cannot read the shared secret from {path}: {error}; correct its path or its rights"
             ))
         })?;
-        Self::saved(&bytes).map_err(|error| TransportError(format!("{path}: {error}")))
+        Self::from_file_content(&bytes).map_err(|error| TransportError(format!("{path}: {error}")))
     }
 
-    fn saved(bytes: &[u8]) -> Result<Self, TransportError> {
-        let as_saved = Key::new(bytes.trim_ascii());
+    fn from_file_content(bytes: &[u8]) -> Result<Self, TransportError> {
+        let legacy_key = Key::new(bytes.trim_ascii());
         // A binary file is a valid secret too.
         let text = saved::text(bytes).map(|text| Key::new(text.trim_ascii().as_bytes()));
-        match (text, as_saved) {
-            (Some(Ok(key)), as_saved) => {
-                Ok(Self { as_saved: as_saved.ok().filter(|as_saved| *as_saved != key), key })
+        match (text, legacy_key) {
+            (Some(Ok(key)), legacy_key) => {
+                Ok(Self { legacy_key: legacy_key.ok().filter(|legacy_key| *legacy_key != key), key })
             }
-            (_, as_saved) => Ok(Self { key: as_saved?, as_saved: None }),
+            (_, legacy_key) => Ok(Self { key: legacy_key?, legacy_key: None }),
         }
     }
 
-    /// Returns the key for a proof. If `refused` is set, returns the key that earlier versions derive from the same file, if that key differs.
+    /// Returns the key for a proof. `refused` states that the peer has rejected a proof. In that case, returns the key that earlier versions
+    /// derive from the same file, if that key differs.
     pub fn key(&self, refused: bool) -> &Key {
-        self.as_saved.as_ref().filter(|_| refused).unwrap_or(&self.key)
+        self.legacy_key.as_ref().filter(|_| refused).unwrap_or(&self.key)
     }
 
     /// Derives a key for another purpose, such as encryption. The result reveals nothing about the secret or the keys for other purposes.
@@ -104,7 +105,7 @@ impl Secret {
 
     /// Verifies the dialling side's proof. Returns the matching key, or `None` if the proof is invalid.
     pub fn proven(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<&Key> {
-        let mut keys = [&self.key].into_iter().chain(&self.as_saved);
+        let mut keys = [&self.key].into_iter().chain(&self.legacy_key);
         keys.find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
     }
 }
@@ -234,11 +235,11 @@ mod tests {
     fn secret_file_in_any_encoding_gives_same_key() {
         let expected = Key::new(b"0123456789abcdef").unwrap();
         for saved in encodings("0123456789abcdef\r\n") {
-            assert_eq!(Secret::saved(&saved).unwrap().key, expected, "{saved:?}");
+            assert_eq!(Secret::from_file_content(&saved).unwrap().key, expected, "{saved:?}");
         }
         let random = [0xff; 32];
         assert_eq!(
-            Secret::saved(&random).unwrap().key,
+            Secret::from_file_content(&random).unwrap().key,
             Key::new(&random).unwrap(),
             "a binary secret is valid"
         );

@@ -140,28 +140,28 @@ pub fn authorities(certificates: &[u8], remedy: &str) -> Result<Arc<RootCertStor
     Ok(Arc::new(roots))
 }
 
-/// Builds a verifier that accepts client certificates signed by `authorities`. With `or_none`, a client certificate is optional.
+/// Builds a verifier that accepts client certificates signed by `authorities`. With `is_optional`, a client certificate is optional.
 ///
 /// # Errors
 /// If there is no authority.
 pub fn callers(
     authorities: Arc<RootCertStore>,
-    or_none: bool,
+    is_optional: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, TransportError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider());
-    let verifier = if or_none { verifier.allow_unauthenticated() } else { verifier };
+    let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
     verifier.build().map_err(|error| {
         error_with_remedy("no certificate can be verified", &error, "give the authority that signs them")
     })
 }
 
-/// Builds a client configuration that trusts `authorities`, offers the ALPN name `protocol`, and presents the certificate `own`, if any.
+/// Builds a client configuration that trusts `authorities`, offers the ALPN name `protocol`, and presents the certificate `identity`, if any.
 ///
 /// # Errors
 /// If the key does not match the certificate.
 pub fn caller(
     authorities: Arc<RootCertStore>,
-    own: Option<&Certificate>,
+    identity: Option<&Certificate>,
     protocol: &[u8],
 ) -> Result<Arc<ClientConfig>, TransportError> {
     let config = ClientConfig::builder_with_provider(provider())
@@ -170,11 +170,11 @@ pub fn caller(
             error_with_remedy("TLS 1.3 is not available", &error, "build with its default provider")
         })?
         .with_root_certificates(authorities);
-    let mut config = match own {
+    let mut config = match identity {
         None => config.with_no_client_auth(),
-        Some(own) => config
-            .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
-            .map_err(|error| own.key_mismatch(&error))?,
+        Some(identity) => config
+            .with_client_auth_cert(identity.chain.clone(), identity.key.clone_key())
+            .map_err(|error| identity.key_mismatch(&error))?,
     };
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();

@@ -31,11 +31,11 @@ impl Acceptor {
     pub(crate) fn recover(
         hard_state: Option<&Bytes>,
         accepted_max: Generation,
-        given: QuorumConfig,
+        configured: QuorumConfig,
     ) -> Option<Self> {
         let (written, quorum_config) = match hard_state {
             Some(bytes) => decode(bytes)?,
-            None => (Generation::ZERO, given),
+            None => (Generation::ZERO, configured),
         };
         let promised = written.max(accepted_max);
         Some(Self { promised, quorum_config, unsynced: None, round_seen: promised.round })

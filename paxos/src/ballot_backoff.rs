@@ -25,11 +25,11 @@ impl BallotBackoff {
 
     /// Updates the estimate with the time from the start of this member's ballot until the ballot won or lost.
     ///
-    /// A lost ballot would have needed longer, so the estimate grows until it suffices. `lasted` is zero if this member backs off without a
+    /// A lost ballot would have needed longer, so the estimate grows until it suffices. `elapsed` is zero if this member backs off without a
     /// ballot of its own. The estimate then decays, so that a single slow write does not delay the other members for long.
-    pub(crate) fn record_latency(&mut self, lasted: Duration) {
-        let (least, shrunk) = (self.retry_after / 512, self.latency / 16 * 15);
-        self.latency = lasted.max(shrunk).clamp(least, self.retry_after / 2);
+    pub(crate) fn record_latency(&mut self, elapsed: Duration) {
+        let (latency_min, decayed) = (self.retry_after / 512, self.latency / 16 * 15);
+        self.latency = elapsed.max(decayed).clamp(latency_min, self.retry_after / 2);
     }
 
     /// Returns how long `node` waits after seeing a ballot of `owner`. The wait covers that ballot and the members between `owner` and `node`.

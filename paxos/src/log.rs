@@ -14,7 +14,7 @@ pub(crate) trait Ballots {
     fn run_from(&self, from: Index) -> Option<Run>;
 
     /// Returns the first and last slot of the lowest range at or above `from` that was accepted at `ballot`.
-    fn of_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)>;
+    fn range_at_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)>;
 
     /// Returns true if every uncompacted slot in `first..=last` holds a value of ballot `least` or higher.
     fn holds(&self, first: Index, last: Index, least: Generation) -> bool;
@@ -36,7 +36,7 @@ impl Ballots for TrackedLog {
         runs_from(self, from).first().copied()
     }
 
-    fn of_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)> {
+    fn range_at_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)> {
         let run = runs_from(self, from).iter().find(|run| run.generation == ballot)?;
         Some((run.first.max(from), run.last))
     }
@@ -54,7 +54,7 @@ impl Ballots for TrackedLog {
 
     #[inline]
     fn put<M>(&mut self, now: Time, entry: Entry, effects: &mut Effects<M>) -> WriteSeq {
-        assert!(entry.index > self.compacted(), "what is compacted stays compacted");
+        assert!(entry.index > self.compacted(), "compacted entries stay compacted");
         assert!(
             self.ballot_at(entry.index).is_none_or(|old| old < entry.generation),
             "the ballot of a slot only grows"

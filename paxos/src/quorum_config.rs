@@ -47,35 +47,35 @@ impl fmt::Display for QuorumConfig {
 pub(crate) struct Mismatched(Vec<NodeId>);
 
 impl Mismatched {
-    /// Records that member `from` uses `theirs`, and returns true if that matches `ours`.
+    /// Records that member `from` uses `remote`, and returns true if that matches `local`.
     ///
     /// # Errors
     /// A fatal error message once no majority of the voters can have this member's settings, because this member could never make progress.
     pub(crate) fn check(
         &mut self,
         from: NodeId,
-        theirs: QuorumConfig,
-        ours: QuorumConfig,
+        remote: QuorumConfig,
+        local: QuorumConfig,
         membership: &Membership,
     ) -> Result<bool, String> {
         self.0.retain(|other| *other != from);
-        if ours.matches(theirs) {
+        if local.matches(remote) {
             return Ok(true);
         }
         self.0.extend(Some(from).filter(|from| membership.is_voter(*from)));
         if membership.voters().is_empty() || membership.quorum_holds(|voter| !self.0.contains(&voter)) {
             return Ok(false);
         }
-        Err(mismatch_error(from, theirs, ours))
+        Err(mismatch_error(from, remote, local))
     }
 
     /// Clears the list. Called when a leader with matching settings is active, which proves that a quorum has those settings.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 }
 
 /// Returns the error message for a configuration mismatch with member `from`.
-pub(crate) fn mismatch_error(from: NodeId, theirs: QuorumConfig, ours: QuorumConfig) -> String {
-    format!("node {from} was given {theirs}, and this node {ours}; give all members the same")
+pub(crate) fn mismatch_error(from: NodeId, remote: QuorumConfig, local: QuorumConfig) -> String {
+    format!("node {from} was given {remote}, and this node {local}; give all members the same")
 }

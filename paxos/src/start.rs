@@ -7,18 +7,18 @@ use crate::quorum_config::QuorumConfig;
 
 /// Restores the acceptor from the log summary. Fails if the promise cannot be decoded, if the quorum configuration has changed, or if the log
 /// is compacted beyond its snapshot.
-pub(crate) fn acceptor_of(
+pub(crate) fn recover_acceptor(
     node: NodeId,
     summary: &LogSummary,
-    given: QuorumConfig,
+    configured: QuorumConfig,
 ) -> Result<Acceptor, StartError> {
     let accepted_max = summary.runs().iter().map(|run| run.generation).max().unwrap_or_default();
-    let acceptor = Acceptor::recover(summary.hard_state.as_ref(), accepted_max, given)
+    let acceptor = Acceptor::recover(summary.hard_state.as_ref(), accepted_max, configured)
         .ok_or_else(|| refuse(node, "its promise cannot be read".to_owned()))?;
-    let former = acceptor.quorum_config();
-    if !former.matches(given) {
+    let persisted = acceptor.quorum_config();
+    if !persisted.matches(configured) {
         let problem = format!(
-            "it was begun with {former}, and {given} is configured; these settings cannot change, so restore the former"
+            "it was begun with {persisted}, and {configured} is configured; these settings cannot change, so restore the former"
         );
         return Err(refuse(node, problem));
     }
@@ -31,10 +31,10 @@ pub(crate) fn acceptor_of(
 
 /// Returns the commit index that is certain after a restart. It follows from the snapshot and the watermark, which only ever covers slots
 /// that were written too.
-pub(crate) fn chosen_in(summary: &LogSummary) -> Index {
+pub(crate) fn recover_commit(summary: &LogSummary) -> Index {
     let start = summary.snapshot_index().max(summary.compacted);
-    let unbroken = summary.first_hole(start.next()).prev();
-    summary.watermark.min(unbroken).max(start)
+    let contiguous = summary.first_hole(start.next()).prev();
+    summary.watermark.min(contiguous).max(start)
 }
 
 pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {

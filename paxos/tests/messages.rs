@@ -15,7 +15,7 @@ fn quorums() -> multi::Quorums {
     multi::Quorums { phase_1: NonZero::new(0x88), phase_2: NonZero::new(0x99) }
 }
 
-fn of_multi_paxos() -> Vec<multi::Message> {
+fn multi_paxos_messages() -> Vec<multi::Message> {
     use multi::{Body, LeaderInfo};
 
     let (first, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), ReadRound(0x44));
@@ -41,7 +41,7 @@ fn of_multi_paxos() -> Vec<multi::Message> {
     .to_vec()
 }
 
-fn of_paxos() -> Vec<single::Message> {
+fn leaderless_messages() -> Vec<single::Message> {
     use single::{Body, PollRound, Won};
 
     let (slot, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), PollRound(0x44));
@@ -65,7 +65,7 @@ fn of_paxos() -> Vec<single::Message> {
     .to_vec()
 }
 
-fn of_registers() -> Vec<register::Message> {
+fn register_messages() -> Vec<register::Message> {
     use register::{Accepted, Body, Cell, State};
 
     let mut state = State::default();
@@ -122,8 +122,8 @@ const GOLDEN_OF_MULTI_PAXOS: [&str; 14] = [
 
 #[test]
 fn multi_paxos_messages_match_golden_bytes() {
-    assert_golden_bytes(&of_multi_paxos(), &GOLDEN_OF_MULTI_PAXOS);
-    assert_strict_decoding(&of_multi_paxos());
+    assert_golden_bytes(&multi_paxos_messages(), &GOLDEN_OF_MULTI_PAXOS);
+    assert_strict_decoding(&multi_paxos_messages());
 }
 
 const GOLDEN_OF_PAXOS: [&str; 13] = [
@@ -145,8 +145,8 @@ const GOLDEN_OF_PAXOS: [&str; 13] = [
 
 #[test]
 fn leaderless_messages_match_golden_bytes() {
-    assert_golden_bytes(&of_paxos(), &GOLDEN_OF_PAXOS);
-    assert_strict_decoding(&of_paxos());
+    assert_golden_bytes(&leaderless_messages(), &GOLDEN_OF_PAXOS);
+    assert_strict_decoding(&leaderless_messages());
 }
 
 const GOLDEN_OF_REGISTERS: [&str; 12] = [
@@ -175,8 +175,8 @@ const GOLDEN_WITH_RECENT_CHANGE: &str = "03 03000000 6b6579 0100000000000000 080
 
 #[test]
 fn register_messages_match_golden_bytes() {
-    assert_golden_bytes(&of_registers(), &GOLDEN_OF_REGISTERS);
-    assert_strict_decoding(&of_registers());
+    assert_golden_bytes(&register_messages(), &GOLDEN_OF_REGISTERS);
+    assert_strict_decoding(&register_messages());
     let bytes: String = GOLDEN_WITH_RECENT_CHANGE.split_whitespace().collect();
     let bytes: Bytes = (0..bytes.len())
         .step_by(2)

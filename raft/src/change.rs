@@ -21,7 +21,8 @@ use consensus_api::{
 use crate::Message;
 use crate::raft::{Raft, State};
 
-const TOO_EARLY: &str = "this leader has yet to commit the first entry of its term; ask again in a moment";
+const FIRST_ENTRY_UNCOMMITTED: &str =
+    "this leader has yet to commit the first entry of its term; ask again in a moment";
 const TRANSFER_IN_PROGRESS: &str = "a leadership transfer is in progress; retry in a moment";
 
 impl Raft {
@@ -34,8 +35,8 @@ impl Raft {
     ) {
         let leader = self.admit_change(&target).map(|()| self.generation());
         let (request, at) = ((proposal, target), (self.timers.now, self.log.last()));
-        if let Some(grown) = self.change.on_request(request, leader, &self.membership, at, effects) {
-            self.append_membership(proposal, &grown, effects);
+        if let Some(with_learners) = self.change.on_request(request, leader, &self.membership, at, effects) {
+            self.append_membership(proposal, &with_learners, effects);
         }
     }
 
@@ -46,7 +47,7 @@ impl Raft {
         // Until the first entry of this term is committed, a membership of an earlier leader may still replace this leader's membership, or
         // be replaced by it (hashicorp/raft, raft.go, citing raft-dev 2015).
         if self.commit < leading.start {
-            return Err(Refusal::NotYet(TOO_EARLY));
+            return Err(Refusal::NotYet(FIRST_ENTRY_UNCOMMITTED));
         }
         if self.are_voters_changing() {
             return Err(MembershipChange::IN_PROGRESS);
@@ -74,17 +75,17 @@ impl Raft {
     /// change promotes the member, but never between the steps that change the voters.
     pub(crate) fn record_store(&mut self, member: NodeId, store: StoreId, effects: &mut Effects<Message>) {
         let State::Leader(leading) = &self.state else { return };
-        let is_between =
+        let is_between_steps =
             self.change.is_written() || self.membership.is_joint() || self.is_membership_uncommitted();
-        if is_between
+        if is_between_steps
             || self.handover.is_in_progress()
             || self.commit < leading.start
             || self.membership.store(member).is_some()
         {
             return;
         }
-        if let Ok(described) = self.membership.clone().with_store(member, store) {
-            self.append_membership(ProposalId::default(), &described, effects);
+        if let Ok(with_store) = self.membership.clone().with_store(member, store) {
+            self.append_membership(ProposalId::default(), &with_store, effects);
         }
     }
 
@@ -95,9 +96,9 @@ impl Raft {
         if is_unchanging && self.membership.is_voter(self.node) {
             return; // the common case
         }
-        let is_open = self.is_membership_uncommitted() || self.commit < leading.start;
+        let is_step_uncommitted = self.is_membership_uncommitted() || self.commit < leading.start;
         let late = self.find_late();
-        if is_open {
+        if is_step_uncommitted {
             return;
         }
         let current = (self.node, &self.membership);

@@ -52,12 +52,12 @@ impl Raft {
     /// Schedules an early election if this voter has no leader, staggered by its position among the voters.
     pub(crate) fn schedule_early_election(&mut self) {
         let position = self.membership.voters().iter().position(|voter| *voter == self.node);
-        let waits = match &self.state {
+        let has_no_leader = match &self.state {
             State::Follower { following } => !following,
             State::PreCandidate(tally) => tally.needs_all,
             _ => false,
         };
-        if let Some(position) = position.filter(|_| waits) {
+        if let Some(position) = position.filter(|_| has_no_leader) {
             self.timers.campaign_early(position);
         }
     }

@@ -23,15 +23,17 @@ impl Raft {
         if !self.is_well_formed(prev, prev_generation, entries) {
             return; // a correct leader never sends this message, so treat it as lost
         }
-        let here = self.log.generation_at(prev);
-        if prev <= self.commit && here.is_some_and(|here| here != prev_generation) {
+        let local_generation = self.log.generation_at(prev);
+        if prev <= self.commit
+            && local_generation.is_some_and(|local_generation| local_generation != prev_generation)
+        {
             self.fail_on_committed_conflict(prev, effects);
             return;
         }
         // Up to the commit index, this log matches every leader's log (leader completeness), even where it is compacted.
-        if prev > self.commit && here != Some(prev_generation) {
+        if prev > self.commit && local_generation != Some(prev_generation) {
             let (hint, hint_term) =
-                self.log.last_within(prev.min(self.log.last()), crate::Term(prev_generation.round));
+                self.log.find_conflict_hint(prev.min(self.log.last()), crate::Term(prev_generation.round));
             self.send(from, Body::Rejected { prev, hint, hint_term, round }, effects);
             return;
         }
@@ -59,14 +61,14 @@ impl Raft {
     /// Appends the entries that the log lacks, after truncating any conflict. Returns `false` if the leader contradicts a committed entry.
     fn append_new_entries(&mut self, entries: &mut [Entry], effects: &mut Effects<Message>) -> bool {
         let now = self.timers.now;
-        let known = |entry: &&Entry| {
+        let is_in_log = |entry: &&Entry| {
             let mut agrees = self.log.agrees_at(entry.index, entry.generation);
             agrees |= mutated("raft/conflict-kept") && entry.index <= self.log.last();
             agrees &= !mutated("raft/old-append-truncates") || entry.index <= self.commit;
             agrees || entry.index <= self.log.compacted()
         };
-        let known = entries.iter().take_while(known).count();
-        let new = &mut entries[known..];
+        let existing = entries.iter().take_while(is_in_log).count();
+        let new = &mut entries[existing..];
         let Some(first) = new.first() else { return true };
         if first.index <= self.commit {
             self.fail_on_committed_conflict(first.index, effects);
@@ -104,13 +106,13 @@ impl Raft {
     /// current term.
     fn is_well_formed(&self, prev: Index, prev_generation: Generation, entries: &[Entry]) -> bool {
         let (mut index, mut generation) = (prev, prev_generation);
-        let follow = entries.iter().all(|entry| {
+        let are_consecutive = entries.iter().all(|entry| {
             let follows = entry.index.0.checked_sub(1) == Some(index.0)
                 && (entry.generation == generation || entry.generation.round > generation.round);
             (index, generation) = (entry.index, entry.generation);
             follows && (entry.kind != EntryKind::Membership || Membership::decode(&entry.body).is_ok())
         });
-        follow && generation.round <= self.term.0
+        are_consecutive && generation.round <= self.term.0
     }
 
     /// Stops the engine, because the leader has a different entry at the committed `index`.

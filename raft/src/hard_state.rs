@@ -32,7 +32,7 @@ impl HardState {
         let term = Term(from.try_get_u64_le().ok()?);
         let voted = from.try_get_u8().ok()?;
         let vote = NodeId(from.try_get_u64_le().ok()?);
-        let known = version == VERSION && voted <= 1 && from.is_empty();
-        known.then_some(Self { term, vote: (voted == 1).then_some(vote) })
+        let is_valid = version == VERSION && voted <= 1 && from.is_empty();
+        is_valid.then_some(Self { term, vote: (voted == 1).then_some(vote) })
     }
 }

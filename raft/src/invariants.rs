@@ -42,10 +42,11 @@ pub(crate) fn check(raft: &Raft) -> u64 {
 
 fn check_bounds(raft: &Raft, invariants: &mut Invariants) {
     let log = &raft.log;
-    invariants.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
-    invariants.hold(log.snapshot_index() <= raft.commit, "only what is committed is in a snapshot");
-    invariants.hold(raft.applied <= raft.commit, "only what is committed is applied");
-    invariants.hold(raft.commit <= log.last(), "only what is in the log is committed");
+    invariants
+        .hold(log.compacted() <= log.snapshot_index(), "only entries that a snapshot covers are compacted");
+    invariants.hold(log.snapshot_index() <= raft.commit, "a snapshot covers only committed entries");
+    invariants.hold(raft.applied <= raft.commit, "only committed entries are applied");
+    invariants.hold(raft.commit <= log.last(), "the commit index does not exceed the last index");
     invariants.hold(log.watermark() <= raft.commit, "the watermark covers committed entries only");
 }
 
@@ -59,7 +60,7 @@ fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
         let continues = run.generation == before && run.first == log.compacted().next();
         invariants.hold(
             run.generation.round > before.round || continues,
-            "terms never fall along the log, and each has one leader",
+            "terms never decrease along the log, and each term has 1 leader",
         );
         (next, before) = (run.last.next(), run.generation);
     }
@@ -69,37 +70,38 @@ fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
 fn check_memberships(log: &TrackedLog, invariants: &mut Invariants) {
     let snapshot = log.snapshot().map(|mark| (mark.index, mark.membership.clone()));
     let entries = log.memberships().iter();
-    let known = entries.filter_map(|entry| Some((entry.index, Membership::decode(&entry.body).ok()?)));
+    let decoded = entries.filter_map(|entry| Some((entry.index, Membership::decode(&entry.body).ok()?)));
     let mut before: Option<Membership> = None;
-    for (index, next) in known {
+    for (index, next) in decoded {
         let start = snapshot.as_ref().filter(|(at, _)| before.is_none() && *at < index);
-        let before_it = before.take().or_else(|| start.map(|(_, membership)| membership.clone()));
+        let previous = before.take().or_else(|| start.map(|(_, membership)| membership.clone()));
         // A joining node starts with an empty membership.
-        if let Some(old) = before_it.filter(|old| !old.voters().is_empty()) {
+        if let Some(old) = previous.filter(|old| !old.voters().is_empty()) {
             let follows = if next.is_joint() {
                 !old.is_joint() && next.outgoing() == old.voters()
             } else {
                 next.voters() == old.voters()
             };
-            invariants.hold(follows, "voters change by a joint membership of the old ones and the new ones");
+            invariants.hold(follows, "voters change through a joint membership of the old and new voters");
         }
         before = Some(next);
     }
 }
 
 fn check_leader(raft: &Raft, leading: &Leadership, invariants: &mut Invariants) {
-    let (log, own) = (&raft.log, raft.generation());
+    let (log, generation) = (&raft.log, raft.generation());
     invariants.hold(raft.leader == Some(raft.node), "a leader knows that it leads");
     invariants.hold(raft.vote == Some(raft.node), "a leader voted for itself");
     let start = log.generation_at(leading.start).or_else(|| log.generation_at(log.compacted()));
-    invariants.hold(start == Some(own), "a leader's term begins with an entry of its own");
-    invariants.hold(log.last_generation() == own, "a leader's last entry is its own");
+    invariants.hold(start == Some(generation), "a leader's term begins with an entry of its own");
+    invariants.hold(log.last_generation() == generation, "a leader's last entry is its own");
     let mut others: Vec<_> = raft.membership.members().filter(|member| *member != raft.node).collect();
     others.sort_unstable();
     let members = leading.peers.iter().filter(|peer| peer.removed_at.is_none()).map(|peer| peer.id);
     invariants.hold(members.eq(others), "a leader sends to every other member");
-    let open = log.memberships().iter().filter(|entry| entry.index > raft.commit).count();
-    invariants.hold(raft.commit < leading.start || open <= 1, "at most one membership is not committed");
+    let uncommitted = log.memberships().iter().filter(|entry| entry.index > raft.commit).count();
+    invariants
+        .hold(raft.commit < leading.start || uncommitted <= 1, "at most one membership is not committed");
     for peer in &leading.peers {
         check_peer(raft, peer, invariants);
         invariants.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
@@ -113,8 +115,9 @@ fn check_leader(raft: &Raft, leading: &Leadership, invariants: &mut Invariants) 
 }
 
 fn check_peer(raft: &Raft, peer: &Peer, invariants: &mut Invariants) {
-    invariants.hold(peer.matched < peer.next, "what is matched is not sent again");
-    invariants.hold(peer.next <= raft.log.last().next(), "only what is in the log is sent");
+    invariants.hold(peer.matched < peer.next, "a peer's next index is above its match index");
+    invariants
+        .hold(peer.next <= raft.log.last().next(), "a peer's next index is at most 1 above the last index");
     let Some(window) = peer.window() else { return };
     invariants.0 += window.check(&raft.limits);
     let mut last = peer.matched;
@@ -130,9 +133,9 @@ pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
     let mut invariants = Invariants::default();
     invariants.hold(before.node == after.node, "a member keeps its id");
     invariants.hold(before.term <= after.term, "terms only grow");
-    invariants.hold(before.commit <= after.commit, "what is committed stays committed");
-    invariants.hold(before.applied <= after.applied, "what is applied stays applied");
-    invariants.hold(before.log.compacted() <= after.log.compacted(), "what is compacted stays compacted");
+    invariants.hold(before.commit <= after.commit, "the commit index never decreases");
+    invariants.hold(before.applied <= after.applied, "the applied index never decreases");
+    invariants.hold(before.log.compacted() <= after.log.compacted(), "compacted entries stay compacted");
     invariants.hold(
         before.aborted_below <= after.aborted_below,
         "the generation passed to `abort_below` never decreases",
@@ -142,10 +145,10 @@ pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
         "a committed entry never changes (state machine safety)",
     );
     if before.term == after.term {
-        let voted = before.vote.is_none() || before.vote == after.vote;
-        invariants.hold(voted, "at most one vote per term");
-        let led = before.leader.is_none() || before.leader == after.leader;
-        invariants.hold(led, "at most one leader per term (election safety)");
+        let is_vote_unchanged = before.vote.is_none() || before.vote == after.vote;
+        invariants.hold(is_vote_unchanged, "at most one vote per term");
+        let is_leader_unchanged = before.leader.is_none() || before.leader == after.leader;
+        invariants.hold(is_leader_unchanged, "at most one leader per term (election safety)");
         invariants.hold(
             !matches!(before.state, State::Leader(_)) || !matches!(after.state, State::PreCandidate(_)),
             "a leader steps down before it becomes a candidate",
@@ -187,12 +190,12 @@ fn check_leading_step(
         if peer.has_other_store(later.store) || peer.removed_at.is_some() && later.removed_at.is_none() {
             continue; // the peer was replaced or added again, which resets its progress
         }
-        invariants.hold(peer.matched <= later.matched, "what a peer acknowledged stays acknowledged");
-        invariants.hold(peer.round <= later.round, "what a peer confirmed stays confirmed");
+        invariants.hold(peer.matched <= later.matched, "a peer's match index never decreases");
+        invariants.hold(peer.round <= later.round, "a peer's confirmed read round never decreases");
     }
     if after.commit > before.commit {
-        let own = after.log.generation_at(after.commit) == Some(after.generation());
-        invariants.hold(own, "a leader commits by counting entries of its own term only");
+        let is_own_term = after.log.generation_at(after.commit) == Some(after.generation());
+        invariants.hold(is_own_term, "a leader commits by counting entries of its own term only");
     }
 }
 
@@ -215,7 +218,7 @@ pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
             );
             invariants.hold(
                 agree_up_to(&one.log, &other.log, one.commit.min(other.commit)),
-                "members agree on what is committed (state machine safety)",
+                "members agree on the committed entries (state machine safety)",
             );
         }
         if let State::Leader(leading) = &one.state {
@@ -237,17 +240,18 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], in
         if let Some(peer) = leading.peer(member.node).filter(|_| member.term == leader.term) {
             invariants.hold(
                 peer.matched <= member.log.durable().max(member.log.compacted()),
-                "what a peer acknowledged is durable there",
+                "entries that a peer acknowledged are durable on the peer",
             );
             invariants.hold(
                 agree_up_to(&leader.log, &member.log, peer.matched),
-                "what a peer acknowledged is the leader's",
+                "entries that a peer acknowledged match the leader's log",
             );
         }
     }
     let newest = members.iter().all(|member| member.term <= leader.term);
-    let complete = leader.membership().members().all(|id| members.iter().any(|member| member.node == id));
-    if newest && complete && leader.commit >= leading.start {
+    let has_all_members =
+        leader.membership().members().all(|id| members.iter().any(|member| member.node == id));
+    if newest && has_all_members && leader.commit >= leading.start {
         let holds = |id: NodeId| {
             let holder = members.iter().find(|member| member.node == id);
             holder.is_some_and(|member| {
@@ -256,10 +260,10 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], in
             })
         };
         // An uncommitted membership may have become active after the commit, so the quorum of either membership counts.
-        let held = leader.membership().quorum_holds(holds)
+        let has_quorum = leader.membership().quorum_holds(holds)
             || (leader.log.membership_as_of(leader.commit, &leader.initial_members))
                 .is_ok_and(|membership| membership.quorum_holds(holds));
-        invariants.hold(held, "a quorum holds durably what is committed");
+        invariants.hold(has_quorum, "a quorum durably stores every committed entry");
     }
 }
 
@@ -267,22 +271,22 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], in
 fn agree_up_to(one: &TrackedLog, other: &TrackedLog, upto: Index) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = upto.min(one.last()).min(other.last());
-    steps(one, other, from, upto).all(|(_, one, other)| one == other)
+    generation_changes(one, other, from, upto).all(|(_, one, other)| one == other)
 }
 
 /// Returns whether 2 logs satisfy log matching: they are equal everywhere below the highest index at which they match.
 fn match_below_agreement(one: &TrackedLog, other: &TrackedLog) -> bool {
     let from = one.compacted().max(other.compacted());
     let upto = one.last().min(other.last());
-    let mut apart = false;
-    steps(one, other, from, upto).all(|(_, one, other)| {
-        apart |= one != other;
-        !apart || one != other
+    let mut have_diverged = false;
+    generation_changes(one, other, from, upto).all(|(_, one, other)| {
+        have_diverged |= one != other;
+        !have_diverged || one != other
     })
 }
 
 /// Returns the generations of both logs at `from`, and at each index up to `upto` where the generation of either log changes.
-fn steps<'a>(
+fn generation_changes<'a>(
     one: &'a TrackedLog,
     other: &'a TrackedLog,
     from: Index,

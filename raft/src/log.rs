@@ -14,7 +14,7 @@ pub(crate) trait RaftLog {
 
     /// Returns the index and term of the last entry at or below `index` whose term is at most `term`. If the search reaches the compacted
     /// prefix, the result is an upper bound at or below the last compacted index.
-    fn last_within(&self, index: Index, term: Term) -> (Index, Term);
+    fn find_conflict_hint(&self, index: Index, term: Term) -> (Index, Term);
 
     /// Appends an entry after the last entry.
     fn append(&mut self, now: Time, entry: Entry, effects: &mut Effects<Message>);
@@ -29,7 +29,7 @@ impl RaftLog for TrackedLog {
         self.generation_at(index) == Some(generation)
     }
 
-    fn last_within(&self, index: Index, term: Term) -> (Index, Term) {
+    fn find_conflict_hint(&self, index: Index, term: Term) -> (Index, Term) {
         let within = |run: &&Run| run.first <= index && run.generation.round <= term.0;
         if let Some(run) = self.runs().iter().rev().find(within) {
             return (run.last.min(index), Term(run.generation.round));

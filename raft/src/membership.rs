@@ -113,9 +113,12 @@ impl Raft {
     pub(crate) fn drop_removed_peers(&mut self) {
         let Self { membership_at, timers, state: State::Leader(leading), .. } = self else { return };
         let timeout = timers.timing.election_timeout_max;
-        let knows = |peer: &Peer| peer.matched >= membership_at.0 && peer.commit_sent >= membership_at.0;
-        let late = |since: UnhashedTime| timers.now.since(since.0) >= timeout;
-        leading.peers.retain(|peer| peer.removed_at.is_none_or(|since| !knows(peer) && !late(since)));
+        let knows_removal =
+            |peer: &Peer| peer.matched >= membership_at.0 && peer.commit_sent >= membership_at.0;
+        let has_timed_out = |since: UnhashedTime| timers.now.since(since.0) >= timeout;
+        leading
+            .peers
+            .retain(|peer| peer.removed_at.is_none_or(|since| !knows_removal(peer) && !has_timed_out(since)));
     }
 
     /// Returns the best target for a leadership transfer among the voters that responded recently, by priority and then by match index.

@@ -94,7 +94,7 @@ impl Peer {
     }
 
     /// Records that the entries up to `last` were sent.
-    pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
+    pub(crate) fn record_sent(&mut self, last: Index, bytes: usize) {
         match &mut self.state {
             // `next` advances only when the probe is accepted, so that the entries of a rejected probe are sent again.
             ProgressState::Probe { waiting } => *waiting = true,
@@ -107,7 +107,7 @@ impl Peer {
     }
 
     /// Records an acknowledgement up to `matched`. Acknowledgements are cumulative, so earlier acknowledgements may have been lost.
-    pub(crate) fn accepted(&mut self, matched: Index, compacted: Index) {
+    pub(crate) fn record_accepted(&mut self, matched: Index, compacted: Index) {
         if matched > self.matched {
             self.matched = matched;
             self.stalled = false;
@@ -122,8 +122,8 @@ impl Peer {
         }
     }
 
-    /// Switches to probing at `next`. Frames in flight count as lost.
-    pub(crate) fn probe(&mut self, next: Index, waiting: bool) {
+    /// Switches to probing at `next`. Frames in flight count as lost. If `waiting`, no probe is sent until the peer responds or reconnects.
+    pub(crate) fn become_probe(&mut self, next: Index, waiting: bool) {
         self.next = next.max(self.matched.next());
         self.state = ProgressState::Probe { waiting };
         self.stalled = false;

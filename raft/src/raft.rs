@@ -104,10 +104,10 @@ impl Engine for Raft {
             Event::StoreMet { member, store } => self.record_store(member, store, effects),
             Event::Durable(seq) => {
                 self.log.made_durable(seq);
-                let led = matches!(self.state, State::Leader(_));
+                let was_leader = matches!(self.state, State::Leader(_));
                 self.on_own_vote_durable(seq, effects);
-                let leads = matches!(self.state, State::Leader(_));
-                if !leads || (led && !self.may_commit_more()) {
+                let is_leader = matches!(self.state, State::Leader(_));
+                if !is_leader || (was_leader && !self.may_commit_more()) {
                     return; // the commit index cannot advance
                 }
                 self.advance_leader_commit(effects);
@@ -215,8 +215,8 @@ impl Engine for Raft {
     }
 
     fn hasten_election(&mut self, now: Time, is_first: bool) {
-        let waits = matches!(self.state, State::Follower { following: false });
-        self.timers.campaign_early_if_first(now, is_first && waits);
+        let has_no_leader = matches!(self.state, State::Follower { following: false });
+        self.timers.campaign_early_if_first(now, is_first && has_no_leader);
     }
 
     fn check(&self) -> u64 {
@@ -302,7 +302,7 @@ impl Raft {
     }
 
     fn on_applied(&mut self, index: Index) {
-        assert!(index <= self.commit, "only what is committed is applied");
+        assert!(index <= self.commit, "only committed entries are applied");
         self.applied = self.applied.max(index);
     }
 
@@ -337,7 +337,7 @@ impl Raft {
         if is_known {
             return;
         }
-        assert!(index <= self.log.last(), "only what is in the log is committed");
+        assert!(index <= self.log.last(), "the commit index does not exceed the last index");
         self.commit = index;
         effects.commit(index);
         // Generations never decrease along the log, so no entry of a lower generation can be committed after this entry.

@@ -39,8 +39,8 @@ impl Raft {
     pub(crate) fn on_propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         // Reject proposals during a leadership transfer, or the target might never catch up (thesis, section 3.10).
-        let takes = matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
-        let outcome = if !takes {
+        let accepts_proposals = matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
+        let outcome = if !accepts_proposals {
             Outcome::Refused(Refusal::NotLeader)
         } else if entry.kind == EntryKind::Membership {
             Outcome::Refused(Refusal::Invalid("a membership is changed by asking for the change"))
@@ -133,8 +133,8 @@ impl Raft {
             && peer.is_send_pending
         {
             peer.is_send_pending = false;
-            assert_eq!(sent.first, peer.next, "the requested entries are the ones sent");
-            peer.sent(sent.last, sent.bytes);
+            assert_eq!(sent.first, peer.next, "the sent entries begin at the requested index");
+            peer.record_sent(sent.last, sent.bytes);
         }
     }
 
@@ -157,7 +157,7 @@ impl Raft {
             } else {
                 peer.matched.next()
             };
-            peer.probe(next, true);
+            peer.become_probe(next, true);
         }
     }
 
@@ -210,7 +210,7 @@ impl Raft {
             return; // a correct peer never sends this acknowledgement
         }
         if let Some(peer) = self.peer_mut(from) {
-            peer.accepted(matched, compacted);
+            peer.record_accepted(matched, compacted);
             // An acknowledgement of committed entries cannot advance the commit index.
             if matched > self.commit {
                 self.advance_leader_commit(effects);
@@ -224,7 +224,7 @@ impl Raft {
     /// After the new probe position, this log has no entry with a term at or below `hint_term`. The logs therefore cannot match in between
     /// (thesis, end of section 3.5).
     pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Index, hint: Index, hint_term: Term) {
-        let (found, _) = self.log.last_within(hint, hint_term);
+        let (found, _) = self.log.find_conflict_hint(hint, hint_term);
         let Some(peer) = self.peer_mut(from) else { return };
         let current = match peer.state {
             ProgressState::Probe { .. } => prev == peer.next.prev(),
@@ -232,7 +232,7 @@ impl Raft {
             ProgressState::Snapshot => false,
         };
         if current {
-            peer.probe(found.next().min(prev), false);
+            peer.become_probe(found.next().min(prev), false);
         }
     }
 
@@ -255,7 +255,7 @@ impl Raft {
             ProgressState::Probe { waiting } => *waiting = false,
             ProgressState::Replicate(_) => match append_message(*term, log, *commit, peer, round) {
                 Some(message) => effects.send(from, After::Now, message),
-                None => peer.probe(peer.matched.next(), false),
+                None => peer.become_probe(peer.matched.next(), false),
             },
             ProgressState::Snapshot => {}
         }
@@ -330,7 +330,7 @@ impl Raft {
     /// only up to its own durable index.
     pub(crate) fn advance_leader_commit(&mut self, effects: &mut Effects<Message>) {
         let Self { node, log, membership, state: State::Leader(leading), scratch, .. } = self else { return };
-        let held = |member| {
+        let durable_index = |member| {
             if member == *node {
                 if mutated("raft/own-disk-taken-for-granted") {
                     return log.last().0;
@@ -339,11 +339,11 @@ impl Raft {
             }
             leading.peer(member).map_or(0, |peer| peer.matched.0)
         };
-        let Some(held) = membership.quorum_reached(scratch, held).map(Index) else { return };
-        let mut is_of_this_term = held >= leading.start;
+        let Some(quorum_index) = membership.quorum_reached(scratch, durable_index).map(Index) else { return };
+        let mut is_of_this_term = quorum_index >= leading.start;
         is_of_this_term |= mutated("raft/commit-of-an-earlier-term");
         if is_of_this_term {
-            self.commit_upto(held, effects);
+            self.commit_upto(quorum_index, effects);
             self.complete_reads(effects);
         }
     }

@@ -60,9 +60,9 @@ impl Raft {
         let Some(peer) = self.peer_mut(to) else { return };
         if matches!(peer.state, ProgressState::Snapshot) {
             match upto {
-                Some(upto) => peer.probe(upto.next(), false),
+                Some(upto) => peer.become_probe(upto.next(), false),
                 // Retry only after the peer's next response.
-                None => peer.probe(peer.next, true),
+                None => peer.become_probe(peer.next, true),
             }
         }
     }

@@ -77,8 +77,8 @@ impl Raft {
         {
             return;
         }
-        let (own, last) = (self.options.priority, self.log.last());
-        let is_preferred = |peer: &Peer| peer.priority > own && peer.matched == last;
+        let (own_priority, last) = (self.options.priority, self.log.last());
+        let is_preferred = |peer: &Peer| peer.priority > own_priority && peer.matched == last;
         let target = self.transfer_target().filter(|target| leading.peer(*target).is_some_and(is_preferred));
         if let Some(target) = target {
             self.handover.begin(target, now, timing);

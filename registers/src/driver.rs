@@ -24,6 +24,7 @@ use crate::{REQUESTS_MAX, RegisterError};
 pub(crate) struct Call {
     pub(crate) key: Bytes,
     pub(crate) id: ChangeId,
+    /// Whether the change is a retry under the same `id`.
     pub(crate) again: bool,
     pub(crate) change: Change,
     pub(crate) response: oneshot::Sender<Result<Answer, RegisterError>>,
@@ -157,7 +158,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         let limit = if self.writes.is_behind() { 0 } else { BATCH_MAX };
         for _ in 0..limit.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
             match self.requests.poll_recv(cx) {
-                Poll::Ready(Some(call)) => self.request(now, call),
+                Poll::Ready(Some(call)) => self.on_request(now, call),
                 Poll::Ready(None) => return Err(ALL_HANDLES_DROPPED.to_owned()),
                 Poll::Pending => break,
             }
@@ -166,7 +167,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         for _ in 0..limit {
             let Poll::Ready(event) = self.transport.poll_arrival(cx) else { break };
             match event {
-                TransportEvent::Frame { from, frame } => self.frame(now, from, frame),
+                TransportEvent::Frame { from, frame } => self.on_frame(now, from, frame),
                 TransportEvent::Refused { reason, .. } => {
                     tracing::warn!(node = self.node.0, "{reason}");
                     self.publish_connections();
@@ -197,7 +198,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         }
     }
 
-    fn request(&mut self, now: Time, call: Call) {
+    fn on_request(&mut self, now: Time, call: Call) {
         let Call { key, id, again, change, response } = call;
         self.update_disk_space(); // space may have been freed since this iteration began
         if self.disk_space != DiskSpace::Ample {
@@ -211,7 +212,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         self.core.request(now, key, Request { request, id, again, change }, &mut self.effects);
     }
 
-    fn frame(&mut self, now: Time, from: NodeId, frame: Frame) {
+    fn on_frame(&mut self, now: Time, from: NodeId, frame: Frame) {
         match decode_frame(frame.head) {
             // Drop the message. There is no space for its journal entry, and every later write would wait behind that entry.
             Ok((_, message)) if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
@@ -231,9 +232,9 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             }
         }
         self.effects.clear();
-        while let Some(held) = self.writes.release() {
-            if self.core.still_true(&held.message) {
-                self.send(held);
+        while let Some(released) = self.writes.release() {
+            if self.core.still_true(&released.message) {
+                self.send(released);
             }
         }
         // Keep one write in flight. A request needs several dependent writes, and this way each goes into the very next sync.

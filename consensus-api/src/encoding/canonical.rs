@@ -24,7 +24,7 @@ impl ser::Error for Unserializable {
     }
 }
 
-type Hashed = Result<(), Unserializable>;
+type HashResult = Result<(), Unserializable>;
 
 /// A separator between the parts of a value, so that different values give different input to the hash function.
 #[derive(Clone, Copy)]
@@ -46,7 +46,7 @@ struct Hasher {
 }
 
 impl Hasher {
-    fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+    fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.is_hash_set = is_hash_set::<T>();
         value.serialize(self)
     }
@@ -66,7 +66,7 @@ impl Hasher {
     }
 
     fn parts(&mut self, is_ordered: bool) -> Parts<'_> {
-        Parts { whole: self, unordered: (!is_ordered).then(Box::default) }
+        Parts { parent: self, unordered: (!is_ordered).then(Box::default) }
     }
 }
 
@@ -77,7 +77,7 @@ fn is_hash_set<T: ?Sized>() -> bool {
 
 /// The serializer for the items, fields or entries of a compound value.
 struct Parts<'a> {
-    whole: &'a mut Hasher,
+    parent: &'a mut Hasher,
     unordered: Option<Box<Unordered>>,
 }
 
@@ -90,42 +90,42 @@ struct Unordered {
 
 impl Parts<'_> {
     fn hasher(&mut self) -> &mut Hasher {
-        self.unordered.as_mut().map_or(&mut *self.whole, |unordered| &mut unordered.part)
+        self.unordered.as_mut().map_or(&mut *self.parent, |unordered| &mut unordered.part)
     }
 
-    fn begin_part<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+    fn begin_part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.hasher().tag(Tag::Item);
         self.hasher().value(value)
     }
 
-    fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
+    fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.begin_part(value)?;
         if let Some(unordered) = &mut self.unordered {
             let digest: [u8; 32] = unordered.part.sha.finalize_reset().into();
-            for (sum, half) in unordered.sum.iter_mut().zip(digest.as_chunks().0) {
-                *sum = sum.wrapping_add(u128::from_le_bytes(*half));
+            for (sum, word) in unordered.sum.iter_mut().zip(digest.as_chunks().0) {
+                *sum = sum.wrapping_add(u128::from_le_bytes(*word));
             }
         }
         Ok(())
     }
 
-    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Hashed {
-        self.whole.tag(Tag::Field);
-        self.whole.bytes(name.as_bytes());
-        self.whole.value(value)
+    fn field<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> HashResult {
+        self.parent.tag(Tag::Field);
+        self.parent.bytes(name.as_bytes());
+        self.parent.value(value)
     }
 
     fn finish(self) {
-        self.whole.tag(Tag::End);
-        for half in self.unordered.iter().flat_map(|unordered| unordered.sum) {
-            self.whole.sha.update(half.to_le_bytes());
+        self.parent.tag(Tag::End);
+        for word in self.unordered.iter().flat_map(|unordered| unordered.sum) {
+            self.parent.sha.update(word.to_le_bytes());
         }
     }
 }
 
 macro_rules! numbers {
     ($($method:ident $type:ty),+) => {
-        $(fn $method(self, number: $type) -> Hashed {
+        $(fn $method(self, number: $type) -> HashResult {
             self.sha.update(number.to_le_bytes());
             Ok(())
         })+
@@ -147,47 +147,47 @@ impl<'a> ser::Serializer for &'a mut Hasher {
     numbers!(serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64, serialize_u128 u128);
     numbers!(serialize_f32 f32, serialize_f64 f64);
 
-    fn serialize_bool(self, value: bool) -> Hashed {
+    fn serialize_bool(self, value: bool) -> HashResult {
         self.serialize_u8(value.into())
     }
 
-    fn serialize_char(self, value: char) -> Hashed {
+    fn serialize_char(self, value: char) -> HashResult {
         self.serialize_u32(value.into())
     }
 
-    fn serialize_str(self, value: &str) -> Hashed {
+    fn serialize_str(self, value: &str) -> HashResult {
         self.serialize_bytes(value.as_bytes())
     }
 
-    fn serialize_bytes(self, value: &[u8]) -> Hashed {
+    fn serialize_bytes(self, value: &[u8]) -> HashResult {
         self.bytes(value);
         Ok(())
     }
 
-    fn serialize_none(self) -> Hashed {
+    fn serialize_none(self) -> HashResult {
         self.tag(Tag::None);
         Ok(())
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Hashed {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> HashResult {
         self.tag(Tag::Some);
         self.value(value)
     }
 
-    fn serialize_unit(self) -> Hashed {
+    fn serialize_unit(self) -> HashResult {
         Ok(())
     }
 
-    fn serialize_unit_struct(self, _: &'static str) -> Hashed {
+    fn serialize_unit_struct(self, _: &'static str) -> HashResult {
         Ok(())
     }
 
-    fn serialize_unit_variant(self, _: &'static str, index: u32, _: &'static str) -> Hashed {
+    fn serialize_unit_variant(self, _: &'static str, index: u32, _: &'static str) -> HashResult {
         self.variant(index);
         Ok(())
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Hashed {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> HashResult {
         self.value(value)
     }
 
@@ -197,7 +197,7 @@ impl<'a> ser::Serializer for &'a mut Hasher {
         index: u32,
         _: &'static str,
         value: &T,
-    ) -> Hashed {
+    ) -> HashResult {
         self.variant(index);
         self.value(value)
     }
@@ -208,7 +208,7 @@ impl<'a> ser::Serializer for &'a mut Hasher {
     }
 
     /// Hashes a sequence. A hash set behind a pointer such as `Arc` can be recognized only in this method.
-    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Hashed {
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> HashResult {
         let mut parts = self.parts(!is_hash_set::<I>());
         items.into_iter().try_for_each(|item| parts.part(&item))?;
         parts.finish();
@@ -264,11 +264,11 @@ macro_rules! compound {
             type Ok = ();
             type Error = Unserializable;
 
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> Hashed {
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $($name: &'static str,)? value: &T) -> HashResult {
                 self.$to($($name,)? value)
             })+
 
-            fn end(self) -> Hashed {
+            fn end(self) -> HashResult {
                 self.finish();
                 Ok(())
             }

@@ -43,12 +43,12 @@ fn explain<T>(checked: Result<Option<Mismatch>, Stop>, error: Option<serde_json:
 }
 
 /// A writer that appends to `out` and fails if `out` would grow beyond `end` bytes.
-struct Limited<'a> {
+struct LimitedWriter<'a> {
     out: &'a mut BytesMut,
     end: usize,
 }
 
-impl Write for Limited<'_> {
+impl Write for LimitedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if bytes.len() > self.end - self.out.len() {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -66,7 +66,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         let start = out.len();
         let written =
-            serde_json::to_writer(Limited { out, end: start.saturating_add(BODY_BYTES_MAX) }, &self.0);
+            serde_json::to_writer(LimitedWriter { out, end: start.saturating_add(BODY_BYTES_MAX) }, &self.0);
         if written.as_ref().is_err_and(serde_json::Error::is_io) {
             return Err(too_large());
         }

@@ -49,13 +49,13 @@ pub trait Payload: Sized + Send + 'static {
     /// Returns a [`PayloadError`] if the value cannot be encoded, or its encoding does not decode.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
         // Taken out of the thread-local, because `encode` is the user's code and may call this function again.
-        let mut buffer = ENCODED.take();
-        if buffer.capacity() < ENCODED_BYTES_MIN {
-            buffer.reserve(ENCODED_BYTES);
+        let mut buffer = ENCODE_BUFFER.take();
+        if buffer.capacity() < BUFFER_BYTES_MIN {
+            buffer.reserve(BUFFER_BYTES);
         }
         let encoded = self.encode(&mut buffer);
         let bytes = buffer.split().freeze();
-        ENCODED.set(buffer);
+        ENCODE_BUFFER.set(buffer);
         encoded?;
         let unreadable =
             |PayloadError(cause)| PayloadError(format!("the command does not decode again: {cause}"));
@@ -77,13 +77,13 @@ pub trait Payload: Sized + Send + 'static {
 }
 
 /// The capacity of a new encoding buffer, in bytes.
-const ENCODED_BYTES: usize = 32 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
 /// The remaining capacity, in bytes, below which the encoding buffer is replaced.
-const ENCODED_BYTES_MIN: usize = 1 << 10;
+const BUFFER_BYTES_MIN: usize = 1 << 10;
 
 thread_local! {
     /// The buffer that values are encoded into, so that a small value needs no allocation of its own.
-    static ENCODED: Cell<BytesMut> = Cell::new(BytesMut::new());
+    static ENCODE_BUFFER: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
 /// The error for a value that could not be encoded or decoded.
@@ -98,7 +98,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         match checker::write(self, Schema::of::<Self>(Format::Postcard), Format::Postcard, appender) {
             Ok(None) => Ok(()),
             Ok(Some(mismatch)) => decode_equal(self, &out[start..], mismatch).map(drop),
-            Err(stop) => Err(stopped(type_name::<Self>(), stop)),
+            Err(stop) => Err(to_payload_error(type_name::<Self>(), stop)),
         }
     }
 
@@ -116,7 +116,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         decode_equal(
             &self,
             &bytes,
-            Mismatch { cause: Cause::Unverified, place: ("", ""), format: Format::Postcard },
+            Mismatch { cause: Cause::Unverified, location: ("", ""), format: Format::Postcard },
         )
     }
 
@@ -144,7 +144,7 @@ fn decode_equal<T: Serialize + DeserializeOwned>(
 
 /// Converts an error of the checking serializer, for a value of the type `name`.
 #[cold]
-fn stopped(name: &str, stop: Stop) -> PayloadError {
+fn to_payload_error(name: &str, stop: Stop) -> PayloadError {
     match *stop.0 {
         Reason::Output => too_large(),
         Reason::Refused(reason) => PayloadError(refusal(name, &reason)),

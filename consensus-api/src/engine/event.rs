@@ -302,7 +302,7 @@ impl<M> Effects<M> {
 
     /// Clears the effects, but keeps the allocations and the write sequence number. Call [`take_batch`](Self::take_batch) first.
     pub fn clear(&mut self) {
-        debug_assert!(self.batch.is_empty(), "writes are taken, not dropped");
+        debug_assert!(self.batch.is_empty(), "`take_batch` must be called before `clear`");
         self.sends.clear();
         self.committed = Index::ZERO;
         self.reads.clear();

@@ -39,19 +39,19 @@ pub trait Wire: Sized {
 /// }
 ///
 /// enum Body {
-///     Ask { urgent: bool },
-///     Told(Index),
-///     Bye,
+///     Request { urgent: bool },
+///     Response(Index),
+///     Close,
 /// }
 ///
 /// wire!(Message { slot } Body {
-///     1 => Ask { urgent },
-///     2 => Told { 0: last },
-///     3 => Bye {},
+///     1 => Request { urgent },
+///     2 => Response { 0: last },
+///     3 => Close {},
 /// });
 ///
 /// let mut bytes = bytes::BytesMut::new();
-/// Message { slot: Index(7), body: Body::Ask { urgent: true } }.put(&mut bytes);
+/// Message { slot: Index(7), body: Body::Request { urgent: true } }.put(&mut bytes);
 /// assert_eq!(bytes[..], [1, 7, 0, 0, 0, 0, 0, 0, 0, 1]);
 /// ```
 #[macro_export]

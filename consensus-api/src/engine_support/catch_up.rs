@@ -10,7 +10,7 @@ use crate::{Index, Membership, MembershipError, NodeId, Time, Timing, UnhashedTi
 /// The catch-up progress of the members that a membership change promotes to voters (Ongaro's thesis, section 4.2.1).
 #[derive(Clone, Hash, Debug)]
 pub struct CatchUp {
-    all: Vec<FutureVoter>,
+    future_voters: Vec<FutureVoter>,
     /// The future voters that were not members before this change.
     added: Vec<NodeId>,
     began: UnhashedTime,
@@ -35,9 +35,9 @@ impl CatchUp {
     pub fn of(target: &Membership, current: &Membership, now: Time, goal: Index) -> Self {
         let ids = target.voters().iter().copied().filter(|voter| !current.is_voter(*voter));
         let voter = |id| FutureVoter { id, goal, began: UnhashedTime(now), caught_up: false };
-        let all: Vec<FutureVoter> = ids.map(voter).collect();
-        let added = all.iter().map(|voter| voter.id).filter(|id| !current.contains(*id)).collect();
-        Self { all, added, began: UnhashedTime(now) }
+        let future_voters: Vec<FutureVoter> = ids.map(voter).collect();
+        let added = future_voters.iter().map(|voter| voter.id).filter(|id| !current.contains(*id)).collect();
+        Self { future_voters, added, began: UnhashedTime(now) }
     }
 
     /// Returns the membership for the catch-up phase: `current`, plus the future voters that are not yet members, as learners. Their
@@ -54,8 +54,8 @@ impl CatchUp {
             return Ok(None);
         }
         let learners = current.learners().iter().chain(&self.added).copied();
-        let grown = Membership::new(current.voters().iter().copied(), [], learners)?;
-        Ok(Some(grown.with_member_info_of(target).with_member_info_of(current)))
+        let with_learners = Membership::new(current.voters().iter().copied(), [], learners)?;
+        Ok(Some(with_learners.with_member_info_of(target).with_member_info_of(current)))
     }
 
     /// Returns the membership that rolls back an aborted change: `current` without the added learners. Returns `None` if none were added.
@@ -67,7 +67,7 @@ impl CatchUp {
 
     /// Returns whether all future voters have caught up.
     pub fn have_caught_up(&self) -> bool {
-        self.all.iter().all(|voter| voter.caught_up)
+        self.future_voters.iter().all(|voter| voter.caught_up)
     }
 
     /// Updates the progress of the future voters. Returns a member that has exceeded `timeout` or has stopped responding, if any.
@@ -86,18 +86,18 @@ impl CatchUp {
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
         let began = self.began.0;
-        let is_known = |member| current.store(leader).is_none() || current.store(member).is_some();
-        for voter in &mut self.all {
-            let known = progress(voter.id);
-            let silence = now.since(known.map_or(began, |(_, contact)| contact.max(began)));
+        let is_store_recorded = |member| current.store(leader).is_none() || current.store(member).is_some();
+        for voter in &mut self.future_voters {
+            let voter_progress = progress(voter.id);
+            let silence = now.since(voter_progress.map_or(began, |(_, contact)| contact.max(began)));
             let is_responsive = silence < timing.election_timeout_min;
             if voter.caught_up && is_responsive {
                 continue;
             }
             voter.caught_up = false;
-            if known.is_some_and(|(reached, _)| reached >= voter.goal) {
+            if voter_progress.is_some_and(|(reached, _)| reached >= voter.goal) {
                 let is_round_short = is_responsive && now.since(voter.began.0) < timing.election_timeout_min;
-                voter.caught_up = is_round_short && is_known(voter.id);
+                voter.caught_up = is_round_short && is_store_recorded(voter.id);
                 (voter.began, voter.goal) = (UnhashedTime(now), goal);
             }
             let is_silent = silence >= timing.election_timeout_max * Self::SILENT_TIMEOUTS_MAX;
@@ -121,7 +121,7 @@ mod tests {
 
     fn members(voters: &[u64], learners: &[u64]) -> Membership {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        Membership::new(ids(voters), [], ids(learners)).expect("a few members")
+        Membership::new(ids(voters), [], ids(learners)).expect("the membership is valid")
     }
 
     /// Returns a catch-up in which learner 4 must reach index 100, and the current membership.
@@ -131,7 +131,7 @@ mod tests {
     }
 
     /// Calls `find_late` at `after` ms, when node 4 has `reached` that index and last responded `silent` ms ago. The log ends at 200.
-    fn late(
+    fn find_late_at(
         catch_up: &mut CatchUp,
         current: &Membership,
         after: u32,
@@ -147,13 +147,17 @@ mod tests {
     #[test]
     fn new_node_is_added_as_learner_and_removed_on_abort() {
         let current = members(&[1, 2], &[3]);
-        let target = members(&[2, 3, 4], &[5]).with_address(NEW, "there").expect("a short one");
+        let target = members(&[2, 3, 4], &[5]).with_address(NEW, "there").expect("the address is short");
         let catch_up = CatchUp::of(&target, &current, BEGIN, Index(1));
         assert!(!catch_up.have_caught_up());
-        let grown = catch_up.admitted(&target, &current).expect("they are few").expect("node 4 is new");
-        assert!(grown.has_same_members(&members(&[1, 2], &[3, 4])), "only the future voters were added");
-        assert_eq!(grown.address(NEW), Some("there"));
-        assert_eq!(catch_up.dismissed(&grown), Some(current));
+        let with_learners =
+            catch_up.admitted(&target, &current).expect("the membership is valid").expect("node 4 is new");
+        assert!(
+            with_learners.has_same_members(&members(&[1, 2], &[3, 4])),
+            "only the future voters were added"
+        );
+        assert_eq!(with_learners.address(NEW), Some("there"));
+        assert_eq!(catch_up.dismissed(&with_learners), Some(current));
     }
 
     #[test]
@@ -170,51 +174,55 @@ mod tests {
     #[test]
     fn round_shorter_than_election_timeout_completes_catch_up() {
         let (mut catch_up, current) = catch_up_of_node_4();
-        assert_eq!(late(&mut catch_up, &current, 900, 99, 0), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 900, 99, 0), None);
         assert!(!catch_up.have_caught_up());
         assert_eq!(
-            late(&mut catch_up, &current, 1000, 100, 0),
+            find_late_at(&mut catch_up, &current, 1000, 100, 0),
             None,
             "the round is complete, but took an election timeout"
         );
         assert!(!catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, 1500, 199, 0), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 1500, 199, 0), None);
         assert!(!catch_up.have_caught_up(), "the second round ends at 200");
-        assert_eq!(late(&mut catch_up, &current, 1999, 200, 0), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 1999, 200, 0), None);
         assert!(catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, 2500, 200, 0), None);
-        assert!(catch_up.have_caught_up(), "however much is written since");
+        assert_eq!(find_late_at(&mut catch_up, &current, 2500, 200, 0), None);
+        assert!(catch_up.have_caught_up(), "later writes do not undo the catch-up");
     }
 
     #[test]
     fn unresponsive_member_must_catch_up_again() {
         let (mut catch_up, current) = catch_up_of_node_4();
-        assert_eq!(late(&mut catch_up, &current, 500, 100, 0), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 500, 100, 0), None);
         assert!(catch_up.have_caught_up());
-        assert_eq!(late(&mut catch_up, &current, 2500, 200, 1000), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 2500, 200, 1000), None);
         assert!(!catch_up.have_caught_up(), "the member stopped responding after it caught up");
-        assert_eq!(late(&mut catch_up.clone(), &current, 2600, 200, 0), None);
-        assert_eq!(late(&mut catch_up, &current, 20_000, 200, 10_000), Some(NEW));
+        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 2600, 200, 0), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 20_000, 200, 10_000), Some(NEW));
     }
 
     #[test]
     fn unresponsive_or_slow_member_is_reported_late() {
         let (mut catch_up, current) = catch_up_of_node_4();
-        assert_eq!(late(&mut catch_up.clone(), &current, 20_000, 50, 9_999), None);
-        assert_eq!(late(&mut catch_up.clone(), &current, 20_000, 50, 10_000), Some(NEW));
-        assert_eq!(late(&mut catch_up.clone(), &current, 9_999, 50, 20_000), None, "silent before it began");
-        assert_eq!(late(&mut catch_up.clone(), &current, 59_999, 50, 0), None);
-        assert_eq!(late(&mut catch_up, &current, 60_000, 50, 0), Some(NEW));
+        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 20_000, 50, 9_999), None);
+        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 20_000, 50, 10_000), Some(NEW));
+        assert_eq!(
+            find_late_at(&mut catch_up.clone(), &current, 9_999, 50, 20_000),
+            None,
+            "silence before the catch-up does not count"
+        );
+        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 59_999, 50, 0), None);
+        assert_eq!(find_late_at(&mut catch_up, &current, 60_000, 50, 0), Some(NEW));
     }
 
     #[test]
     fn member_without_recorded_store_is_not_caught_up() {
         let (mut catch_up, current) = catch_up_of_node_4();
-        let current = current.with_store(LEADER, StoreId(1)).expect("a member");
-        assert_eq!(late(&mut catch_up, &current, 10, 100, 0), None);
+        let current = current.with_store(LEADER, StoreId(1)).expect("the node is a member");
+        assert_eq!(find_late_at(&mut catch_up, &current, 10, 100, 0), None);
         assert!(!catch_up.have_caught_up());
-        let current = current.with_store(NEW, StoreId(4)).expect("a member");
-        assert_eq!(late(&mut catch_up, &current, 20, 200, 0), None);
+        let current = current.with_store(NEW, StoreId(4)).expect("the node is a member");
+        assert_eq!(find_late_at(&mut catch_up, &current, 20, 200, 0), None);
         assert!(catch_up.have_caught_up());
     }
 }

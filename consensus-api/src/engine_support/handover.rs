@@ -21,8 +21,8 @@ struct Transfer {
     target: NodeId,
     /// The time at which the transfer times out.
     deadline: UnhashedTime,
-    /// Whether the target was told to campaign (`TimeoutNow` in Raft). The message may have been lost.
-    asked: bool,
+    /// Whether the target was asked to campaign (`TimeoutNow` in Raft). The message may have been lost.
+    is_campaign_requested: bool,
 }
 
 impl Handover {
@@ -42,7 +42,8 @@ impl Handover {
         }
     }
 
-    /// Checks that a leader may start a transfer: no other transfer and no membership change is in progress.
+    /// Checks that a leader may start a transfer: no other transfer and no membership change is in progress. `is_membership_open` states
+    /// that a membership entry is pending or uncommitted.
     ///
     /// # Errors
     /// Returns the reason to reject the request.
@@ -63,7 +64,7 @@ impl Handover {
     /// Starts a transfer to `target`, which must be elected within the minimum election timeout.
     pub fn begin(&mut self, target: NodeId, now: Time, timing: &Timing) {
         let deadline = UnhashedTime(now + timing.election_timeout_min);
-        self.transfer = Some(Transfer { target, deadline, asked: false });
+        self.transfer = Some(Transfer { target, deadline, is_campaign_requested: false });
         self.began = Some(UnhashedTime(now));
     }
 
@@ -97,7 +98,7 @@ impl Handover {
     /// Makes [`ask`](Self::ask) return the target again. Call this method with each heartbeat, because the message may have been lost.
     pub const fn ask_again(&mut self) {
         if let Some(transfer) = &mut self.transfer {
-            transfer.asked = false;
+            transfer.is_campaign_requested = false;
         }
     }
 
@@ -126,9 +127,9 @@ impl Handover {
     /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft): `is_ready` reports that the target's log is up
     /// to date, and the message was not yet sent since the last heartbeat.
     pub fn ask(&mut self, is_ready: impl FnOnce(NodeId) -> bool) -> Option<NodeId> {
-        let transfer = self.transfer.as_mut().filter(|transfer| !transfer.asked)?;
-        transfer.asked = is_ready(transfer.target);
-        transfer.asked.then_some(transfer.target)
+        let transfer = self.transfer.as_mut().filter(|transfer| !transfer.is_campaign_requested)?;
+        transfer.is_campaign_requested = is_ready(transfer.target);
+        transfer.is_campaign_requested.then_some(transfer.target)
     }
 
     /// Ends the transfer because this member lost leadership. The request stays pending until the next leader is known.
@@ -167,7 +168,7 @@ mod tests {
         let (request, generation) = (TransferRequest::new(request, Some(TARGET)), Generation::new(3, THIS));
         let timing = Timing::default();
         handover.on_request(request, generation, Ok(TARGET), (Time::ZERO, &timing), &mut effects);
-        assert_eq!(effects.proposals.len(), 1, "it is accepted, and not done");
+        assert_eq!(effects.proposals.len(), 1, "the request is accepted, but not complete");
         handover
     }
 
@@ -208,7 +209,7 @@ mod tests {
         assert!(handover.retire(None, Time::ZERO, &timing));
         assert!(!handover.retire(Some(TARGET), Time::ZERO, &timing));
         assert_eq!(handover.ask(|_| true), Some(TARGET));
-        assert!(!handover.retire(None, Time::ZERO, &timing), "it waits for the target");
+        assert!(!handover.retire(None, Time::ZERO, &timing), "the leader waits for the target");
     }
 
     #[test]

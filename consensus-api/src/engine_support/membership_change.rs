@@ -80,27 +80,27 @@ impl MembershipChange {
         (now, last): (Time, Index),
         effects: &mut Effects<M>,
     ) -> Option<Membership> {
-        let mut answer = |outcome| effects.proposals.push((request, outcome));
+        let mut respond = |outcome| effects.proposals.push((request, outcome));
         match leader {
-            Ok(generation) => answer(Outcome::Accepted(generation)),
+            Ok(generation) => respond(Outcome::Accepted(generation)),
             Err(refusal) => {
-                answer(Outcome::Refused(refusal));
+                respond(Outcome::Refused(refusal));
                 return None;
             }
         }
         let target = target.with_member_info_of(current);
         if target == *current {
-            answer(Outcome::Completed);
+            respond(Outcome::Completed);
             return None;
         }
         let catch_up = CatchUp::of(&target, current, now, last);
-        let Ok(grown) = catch_up.admitted(&target, current) else {
+        let Ok(with_learners) = catch_up.admitted(&target, current) else {
             let problem = "there are too many members, old and new together";
-            answer(Outcome::Refused(Refusal::Invalid(problem)));
+            respond(Outcome::Refused(Refusal::Invalid(problem)));
             return None;
         };
         self.in_progress = Some(Box::new(Change { request, target, catch_up: Some(catch_up) }));
-        grown
+        with_learners
     }
 
     /// Calls [`CatchUp::find_late`] for the new voters of the change in progress. Returns `None` outside of the catch-up phase.
@@ -162,8 +162,8 @@ impl MembershipChange {
     /// whose target membership is already appended gets no outcome from this method.
     pub fn stop_leading<M>(&mut self, is_resumed: bool, effects: &mut Effects<M>) {
         let Self { in_progress, removal } = std::mem::take(self);
-        let ends = in_progress.filter(|change| !is_resumed || change.catch_up.is_some());
-        effects.proposals.extend(ends.map(|change| (change.request, Outcome::Unknown)));
+        let aborted = in_progress.filter(|change| !is_resumed || change.catch_up.is_some());
+        effects.proposals.extend(aborted.map(|change| (change.request, Outcome::Unknown)));
         effects.proposals.extend(removal.map(|request| (request, Outcome::Completed)));
     }
 }
@@ -179,7 +179,7 @@ mod tests {
 
     fn members(voters: &[u64], learners: &[u64]) -> Membership {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        Membership::new(ids(voters), [], ids(learners)).expect("a few members")
+        Membership::new(ids(voters), [], ids(learners)).expect("the membership is valid")
     }
 
     /// A leader of the voters 1, 2 and 3, whose log ends at 100.
@@ -198,7 +198,7 @@ mod tests {
             let (request, at) = ((REQUEST, target.clone()), (BEGIN, Index(100)));
             let Leader { change, current, effects } = &mut leader;
             let first = change.on_request(request, Ok(generation), current, at, effects);
-            assert_eq!(leader.answers()[0], Outcome::Accepted(generation));
+            assert_eq!(leader.outcomes()[0], Outcome::Accepted(generation));
             leader.current = first.unwrap_or(leader.current);
             leader
         }
@@ -211,7 +211,7 @@ mod tests {
             Some(request)
         }
 
-        fn answers(&self) -> Vec<Outcome> {
+        fn outcomes(&self) -> Vec<Outcome> {
             self.effects.proposals.iter().map(|(_, outcome)| *outcome).collect()
         }
     }
@@ -222,18 +222,18 @@ mod tests {
         let mut leader = Leader::requested(&target);
         assert_eq!(leader.current, members(&[1, 2, 3], &[4]));
         assert!(leader.change.changes_voters(&leader.current) && !leader.change.is_written());
-        assert_eq!(leader.step(None, true), None, "it has yet to catch up");
+        assert_eq!(leader.step(None, true), None, "node 4 has not caught up yet");
         let (timing, timeout) = (Timing::default(), Duration::from_secs(60));
         let (at, reached) = ((BEGIN, Index(100)), |_| Some((Index(100), BEGIN)));
         let late = leader.change.find_late(at, (&timing, timeout), (LEADER, &leader.current), reached);
         assert_eq!((late, leader.step(late, true)), (None, Some(REQUEST)));
         assert_eq!((&leader.current, leader.change.is_written()), (&target, true));
         assert_eq!(
-            (leader.step(None, false), leader.answers().len()),
+            (leader.step(None, false), leader.outcomes().len()),
             (None, 1),
             "the membership is not in effect yet"
         );
-        assert_eq!((leader.step(None, true), leader.answers()[1]), (None, Outcome::Completed));
+        assert_eq!((leader.step(None, true), leader.outcomes()[1]), (None, Outcome::Completed));
         assert!(!leader.change.is_in_progress());
     }
 
@@ -242,7 +242,7 @@ mod tests {
         let mut leader = Leader::requested(&members(&[1, 4], &[]));
         assert_eq!(leader.step(Some(NodeId(4)), true), Some(ProposalId::default()));
         assert_eq!(leader.current, members(&[1, 2, 3], &[]));
-        assert_eq!(leader.answers()[1..], [Outcome::Refused(Refusal::NotCaughtUp(NodeId(4)))]);
+        assert_eq!(leader.outcomes()[1..], [Outcome::Refused(Refusal::NotCaughtUp(NodeId(4)))]);
         assert!(!leader.change.is_in_progress());
     }
 
@@ -250,15 +250,15 @@ mod tests {
     fn removed_leader_responds_after_stepping_down() {
         let mut leader = Leader::requested(&members(&[2, 3], &[]));
         assert_eq!((leader.step(None, true), leader.step(None, true)), (Some(REQUEST), None));
-        assert_eq!((leader.change.is_in_progress(), leader.answers().len()), (false, 1));
+        assert_eq!((leader.change.is_in_progress(), leader.outcomes().len()), (false, 1));
         leader.change.stop_leading(true, &mut leader.effects);
         leader.change.stop_leading(true, &mut leader.effects);
-        assert_eq!(leader.answers()[1..], [Outcome::Completed]);
+        assert_eq!(leader.outcomes()[1..], [Outcome::Completed]);
     }
 
     #[test]
     fn stop_leading_reports_unknown_unless_change_is_resumed() {
-        for (is_written, is_resumed, answered) in
+        for (is_written, is_resumed, has_outcome) in
             [(false, true, true), (false, false, true), (true, true, false), (true, false, true)]
         {
             let mut leader = Leader::requested(&members(&[1, 2], &[]));
@@ -267,7 +267,11 @@ mod tests {
             }
             leader.change.stop_leading(is_resumed, &mut leader.effects);
             let unknown = [Outcome::Unknown];
-            assert_eq!(leader.answers()[1..], unknown[..usize::from(answered)], "{is_written} {is_resumed}");
+            assert_eq!(
+                leader.outcomes()[1..],
+                unknown[..usize::from(has_outcome)],
+                "{is_written} {is_resumed}"
+            );
         }
     }
 
@@ -275,15 +279,16 @@ mod tests {
     fn unchanged_target_completes_and_invalid_target_is_rejected() {
         let same = Leader::requested(&members(&[1, 2, 3], &[]));
         assert_eq!(
-            (same.answers()[1..].to_vec(), same.change.is_in_progress()),
+            (same.outcomes()[1..].to_vec(), same.change.is_in_progress()),
             (vec![Outcome::Completed], false)
         );
         assert!(MembershipChange::check_target(&members(&[], &[1])).is_err());
         let joint = Membership::new([NodeId(1)], [NodeId(2)], []).expect("two members");
         assert_eq!(MembershipChange::check_target(&joint), Err(MembershipChange::OUTGOING));
         let many = |from: u64| (from..from + Membership::MEMBERS_MAX as u64).map(NodeId);
-        let current = Membership::new([LEADER], [], many(10_000)).expect("as many as there may be");
-        let (target, mut effects) = (Membership::of_voters(many(1)).expect("a few"), Effects::<()>::new());
+        let current = Membership::new([LEADER], [], many(10_000)).expect("the learners are within the limit");
+        let (target, mut effects) =
+            (Membership::of_voters(many(1)).expect("the voters are within the limit"), Effects::<()>::new());
         let (mut change, at) = (MembershipChange::default(), (BEGIN, Index(1)));
         let refused = change.on_request((REQUEST, target), Ok(Generation::ZERO), &current, at, &mut effects);
         assert!(refused.is_none() && !change.is_in_progress());

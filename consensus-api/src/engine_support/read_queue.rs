@@ -25,7 +25,7 @@ pub struct ReadRound(pub u64);
 pub struct ReadQueue {
     newest: ReadRound,
     /// The newest number sent to a quorum.
-    asked: ReadRound,
+    sent: ReadRound,
     /// The highest number that a quorum has echoed.
     confirmed: ReadRound,
     waiting: VecDeque<PendingRead>,
@@ -88,12 +88,12 @@ impl ReadQueue {
     /// Returns whether the waiting reads need a new round of messages.
     pub fn is_round_due(&self) -> bool {
         let unconfirmed = self.waiting.back().is_some_and(|read| read.round > self.confirmed);
-        unconfirmed && self.confirmed >= self.asked
+        unconfirmed && self.confirmed >= self.sent
     }
 
     /// Records that `round` or a higher number was sent to a quorum.
     pub fn was_asked(&mut self, round: ReadRound) {
-        self.asked = self.asked.max(round);
+        self.sent = self.sent.max(round);
     }
 
     /// Renumbers all pending reads after the voters have changed, because echoes of the old voters prove nothing about the new voters.
@@ -121,15 +121,15 @@ impl ReadQueue {
         effects.reads.extend(self.waiting.drain(..).map(|read| (read.id, Err(Refusal::NotLeader))));
     }
 
-    /// Asserts the queue's invariants, including that no read index is below `least`. Returns the number of invariants checked.
-    pub fn check(&self, least: Index) -> u64 {
-        assert!(self.asked <= self.newest, "only reads that have begun are asked about");
+    /// Asserts the queue's invariants, including that no read index is below `index_min`. Returns the number of invariants checked.
+    pub fn check(&self, index_min: Index) -> u64 {
+        assert!(self.sent <= self.newest, "no read round is sent before it has begun");
         assert!(self.confirmed <= self.newest, "only reads that have begun are confirmed");
         let mut invariants = 2;
         let mut earlier = None;
         for read in &self.waiting {
             assert!(earlier < Some((read.round, read.index)), "reads wait in order");
-            assert!(read.index >= least, "no read waits for less than the leader's first entry");
+            assert!(read.index >= index_min, "no read index is below the leader's first entry");
             earlier = Some((read.round, read.index));
             invariants += 2;
         }
@@ -138,8 +138,8 @@ impl ReadQueue {
 
     /// Asserts the invariants of a step from `before` to `after` within a leader's term. Returns the number of invariants checked.
     pub fn check_step(before: &Self, after: &Self) -> u64 {
-        assert!(before.newest <= after.newest, "numbers of reads are never used twice");
-        assert!(before.confirmed <= after.confirmed, "what is confirmed stays confirmed");
+        assert!(before.newest <= after.newest, "read round numbers are never reused");
+        assert!(before.confirmed <= after.confirmed, "the confirmed read round never decreases");
         2
     }
 }
@@ -148,7 +148,7 @@ impl ReadQueue {
 mod tests {
     use super::*;
 
-    fn answered(reads: &mut ReadQueue, echoed: u64, commit: u64) -> Vec<(u64, u64)> {
+    fn completed_reads(reads: &mut ReadQueue, echoed: u64, commit: u64) -> Vec<(u64, u64)> {
         let before = reads.clone();
         let mut effects = Effects::<()>::new();
         reads.answer(ReadRound(echoed), Index(commit), &mut effects);
@@ -162,12 +162,12 @@ mod tests {
     fn echo_confirms_only_reads_before_its_message() {
         let mut reads = ReadQueue::default();
         reads.push(ReadId(7), Index(4));
-        let left = reads.newest();
+        let sent = reads.newest();
         reads.push(ReadId(8), Index(4));
-        assert_eq!(answered(&mut reads, 0, 4), []);
-        assert_eq!(answered(&mut reads, left.0, 4), [(7, 4)]);
-        assert_eq!(answered(&mut reads, left.0, 9), [], "the same echo, again");
-        assert_eq!(answered(&mut reads, left.0 + 1, 9), [(8, 4)]);
+        assert_eq!(completed_reads(&mut reads, 0, 4), []);
+        assert_eq!(completed_reads(&mut reads, sent.0, 4), [(7, 4)]);
+        assert_eq!(completed_reads(&mut reads, sent.0, 9), [], "the same echo, again");
+        assert_eq!(completed_reads(&mut reads, sent.0 + 1, 9), [(8, 4)]);
         assert!(reads.is_empty());
     }
 
@@ -175,8 +175,8 @@ mod tests {
     fn confirmed_read_waits_until_read_index_is_committed() {
         let mut reads = ReadQueue::default();
         reads.push(ReadId(1), Index(6));
-        assert_eq!(answered(&mut reads, 1, 5), []);
-        assert_eq!(answered(&mut reads, 0, 6), [(1, 6)]);
+        assert_eq!(completed_reads(&mut reads, 1, 5), []);
+        assert_eq!(completed_reads(&mut reads, 0, 6), [(1, 6)]);
     }
 
     #[test]
@@ -188,12 +188,12 @@ mod tests {
         reads.was_asked(reads.newest());
         reads.push(ReadId(2), Index(1));
         assert!(!reads.is_round_due(), "a round is in flight");
-        assert_eq!(answered(&mut reads, 1, 1), [(1, 1)]);
+        assert_eq!(completed_reads(&mut reads, 1, 1), [(1, 1)]);
         assert!(reads.is_round_due());
         reads.was_asked(ReadRound(0));
-        assert!(reads.is_round_due(), "an earlier number asks for nothing");
+        assert!(reads.is_round_due(), "an earlier round does not cover the new read");
         reads.was_asked(reads.newest());
-        assert_eq!(answered(&mut reads, 2, 1), [(2, 1)]);
+        assert_eq!(completed_reads(&mut reads, 2, 1), [(2, 1)]);
         assert!(!reads.is_round_due());
     }
 
@@ -204,9 +204,9 @@ mod tests {
         reads.push(ReadId(2), Index(8));
         let old = reads.newest();
         reads.begin_anew(Index(5));
-        assert_eq!(answered(&mut reads, old.0, 9), []);
+        assert_eq!(completed_reads(&mut reads, old.0, 9), []);
         let new = reads.newest();
-        assert_eq!(answered(&mut reads, new.0, 9), [(1, 5), (2, 8)]);
+        assert_eq!(completed_reads(&mut reads, new.0, 9), [(1, 5), (2, 8)]);
     }
 
     #[test]

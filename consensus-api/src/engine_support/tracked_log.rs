@@ -19,14 +19,14 @@ pub struct TrackedLog {
     summary: LogSummary,
     durable: Index,
     /// The writes that are not yet durable, oldest first.
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingWrite>,
     /// Whether anything was written since the last call of [`is_watermark_due`](Self::is_watermark_due).
-    wrote: bool,
+    has_new_writes: bool,
 }
 
 /// A write that is not yet durable.
 #[derive(Clone, Copy, Hash, Debug)]
-struct Pending {
+struct PendingWrite {
     seq: WriteSeq,
     /// The index up to which the *current* log is durable once this write completes. A truncation lowers the index, because the late
     /// completion of an overwritten write proves nothing (etcd-io/raft#8).
@@ -43,7 +43,7 @@ impl TrackedLog {
         summary.hard_state = None; // the engine keeps it decoded
         summary.watermark = summary.watermark.min(commit);
         let durable = summary.last();
-        Self { summary, durable, pending: VecDeque::new(), wrote: false }
+        Self { summary, durable, pending: VecDeque::new(), has_new_writes: false }
     }
 
     /// Returns the index of the last entry, or of the last compacted entry if the log is empty.
@@ -118,11 +118,11 @@ impl TrackedLog {
             self.summary.replay(&op);
         }
         let seq = effects.write(op);
-        self.wrote = true;
+        self.has_new_writes = true;
         let last = self.last();
         match self.pending.back_mut() {
             Some(pending) if pending.seq == seq => pending.last = last,
-            _ => self.pending.push_back(Pending { seq, last, since: UnhashedTime(now) }),
+            _ => self.pending.push_back(PendingWrite { seq, last, since: UnhashedTime(now) }),
         }
         seq
     }
@@ -159,7 +159,7 @@ impl TrackedLog {
         (mark, keep_from): (SnapshotMark, Index),
         effects: &mut Effects<M>,
     ) {
-        assert!(mark.index <= commit, "only what is applied is in a snapshot");
+        assert!(mark.index <= commit, "a snapshot covers only committed entries");
         let upto = keep_from.prev().min(mark.index);
         self.compact(now, mark, upto, effects);
     }
@@ -192,12 +192,12 @@ impl TrackedLog {
 
     /// Returns whether anything was written since the last call, and `commit` is at least 64 above the persisted commit index `written`.
     pub fn is_watermark_due(&mut self, commit: Index, written: Index) -> bool {
-        std::mem::take(&mut self.wrote) && commit.since(written) >= WATERMARK_EVERY
+        std::mem::take(&mut self.has_new_writes) && commit.since(written) >= WATERMARK_EVERY
     }
 
     /// Asserts the invariants of the pending writes and the durable index.
     pub fn check(&self, invariants: &mut Invariants) {
-        invariants.hold(self.durable <= self.last(), "only what is in the log is durable");
+        invariants.hold(self.durable <= self.last(), "the durable index does not exceed the last index");
         let mut newest = None;
         for pending in &self.pending {
             invariants.hold(newest < Some(pending.seq), "writes become durable in order");
@@ -266,7 +266,7 @@ mod tests {
         let (mut log, mut effects) = (empty(), Effects::<()>::new());
         write(&mut log, &mut effects, noops(1..=99));
         log.write_watermark(Index(63), &mut effects);
-        assert!(effects.is_empty(), "not far enough");
+        assert!(effects.is_empty(), "the commit index has advanced by less than 64");
         log.write_watermark(Index(64), &mut effects);
         assert!(effects.is_empty(), "nothing was written since");
         write(&mut log, &mut effects, noops(100..=100));
@@ -278,7 +278,7 @@ mod tests {
     fn compact_removes_prefix_and_keeps_suffix() {
         let (mut log, mut effects) = (empty(), Effects::<()>::new());
         write(&mut log, &mut effects, noops(1..=9));
-        let members = |id| Membership::of_voters([NodeId(id)]).expect("one");
+        let members = |id| Membership::of_voters([NodeId(id)]).expect("the membership is valid");
         let mark =
             |index| SnapshotMark { index: Index(index), generation: GENERATION, membership: members(index) };
         log.compact(Time::ZERO, mark(6), Index(4), &mut effects);

@@ -66,14 +66,14 @@ impl TransferRequest {
     ) -> Option<NodeId> {
         match transfer_target {
             Ok(transfer_target) => {
-                self.answer(Outcome::Accepted(generation), effects);
+                self.respond(Outcome::Accepted(generation), effects);
                 if transfer_target == leader {
-                    self.answer(Outcome::Completed, effects);
+                    self.respond(Outcome::Completed, effects);
                 }
                 Some(transfer_target).filter(|transfer_target| *transfer_target != leader)
             }
             Err(refusal) => {
-                self.answer(Outcome::Refused(refusal), effects);
+                self.respond(Outcome::Refused(refusal), effects);
                 None
             }
         }
@@ -81,7 +81,7 @@ impl TransferRequest {
 
     /// Responds that the transfer failed for `reason`. The leader remains the leader.
     pub fn fail<M>(self, reason: Refusal, effects: &mut Effects<M>) {
-        self.answer(Outcome::Refused(reason), effects);
+        self.respond(Outcome::Refused(reason), effects);
     }
 
     /// Responds to the request once the former leader `this` has learned of the new `leader`. The request fails unless `leader` is another
@@ -89,13 +89,13 @@ impl TransferRequest {
     pub fn end<M>(self, this: NodeId, leader: NodeId, effects: &mut Effects<M>) {
         let is_requested_leader = leader != this && self.to.is_none_or(|to| to == leader);
         let another = Refusal::Invalid("another member was elected; ask again");
-        self.answer(
+        self.respond(
             if is_requested_leader { Outcome::Completed } else { Outcome::Refused(another) },
             effects,
         );
     }
 
-    fn answer<M>(self, outcome: Outcome, effects: &mut Effects<M>) {
+    fn respond<M>(self, outcome: Outcome, effects: &mut Effects<M>) {
         effects.proposals.push((self.request, outcome));
     }
 }
@@ -113,9 +113,9 @@ mod tests {
         TransferRequest::new(request, to.map(NodeId))
     }
 
-    fn outcomes(answer: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
+    fn outcomes(respond: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
         let mut effects = Effects::new();
-        answer(&mut effects);
+        respond(&mut effects);
         effects.proposals.into_iter().map(|(_, outcome)| outcome).collect()
     }
 

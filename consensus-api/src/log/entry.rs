@@ -152,10 +152,10 @@ impl Iterator for Commands {
         self.remaining -= 1;
         let len = match self.body.first_chunk::<4>() {
             Some(len) => u32::from_le_bytes(*len) as usize,
-            None => return Some(Err(self.broken())),
+            None => return Some(Err(self.fail_truncated())),
         };
         if self.body.len() - 4 < len {
-            return Some(Err(self.broken()));
+            return Some(Err(self.fail_truncated()));
         }
         self.body.advance(4);
         Some(Ok(self.body.split_to(len)))
@@ -169,7 +169,7 @@ impl Commands {
     }
 
     /// Ends the iteration, and returns the error for a truncated body.
-    fn broken(&mut self) -> RecordError {
+    fn fail_truncated(&mut self) -> RecordError {
         let left = std::mem::take(&mut self.remaining);
         RecordError::Body { commands_missing: left + 1 }
     }
@@ -193,8 +193,8 @@ impl Commands {
         let start = body.len();
         body.put_u32_le(0);
         let encoded = command.encode(body).and_then(|()| {
-            let (_, tail) = body.split_at_mut_checked(start).ok_or_else(shrunk)?;
-            let (head, bytes) = tail.split_first_chunk_mut::<4>().ok_or_else(shrunk)?;
+            let (_, tail) = body.split_at_mut_checked(start).ok_or_else(shrunk_buffer_error)?;
+            let (head, bytes) = tail.split_first_chunk_mut::<4>().ok_or_else(shrunk_buffer_error)?;
             let len = checked_len(bytes.len()).map_err(|error| PayloadError(error.to_string()))?;
             *head = len.to_le_bytes();
             Ok(bytes.len())
@@ -223,7 +223,7 @@ impl Commands {
 }
 
 /// Returns the error for an `encode` implementation that shortened the buffer.
-fn shrunk() -> PayloadError {
+fn shrunk_buffer_error() -> PayloadError {
     PayloadError("`Payload::encode` removed bytes from its output buffer; it must only append".to_owned())
 }
 

@@ -18,11 +18,11 @@ impl Membership {
     /// * a `u32` count of described members, and for each its `u64` ID, its store (`u128`, 0 when unknown), the length of its address
     ///   (`u8`) and the address. If the member is about to move, U+001F and its former address are part of the address;
     /// * in versions 2 and 4 the `u64` index of the first entry that the outgoing voters do not decide about;
-    /// * in versions 3 and 4 a `u32` count and the `u64` IDs of the learners that [return](Self::returns).
+    /// * in versions 3 and 4 a `u32` count and the `u64` IDs of the learners that are [promoted back](Self::returns) to voter.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         let returning: Vec<NodeId> =
-            self.all.infos.iter().filter(|known| known.returns).map(|known| known.node).collect();
+            self.sets.infos.iter().filter(|info| info.returns).map(|info| info.node).collect();
         out.put_u8(match (self.effective_from, returning.is_empty()) {
             (None, true) => PLAIN,
             (Some(_), true) => WITH_EFFECTIVE_FROM,
@@ -32,12 +32,12 @@ impl Membership {
         for set in [self.voters(), self.outgoing(), self.learners()] {
             encode_set(set, &mut out);
         }
-        out.put_u32_le(self.all.infos.len() as u32);
-        for known in &self.all.infos {
-            out.put_u64_le(known.node.0);
-            out.put_u128_le(known.store.0);
-            out.put_u8(known.address.len() as u8);
-            out.put_slice(known.address.as_bytes());
+        out.put_u32_le(self.sets.infos.len() as u32);
+        for info in &self.sets.infos {
+            out.put_u64_le(info.node.0);
+            out.put_u128_le(info.store.0);
+            out.put_u8(info.address.len() as u8);
+            out.put_slice(info.address.as_bytes());
         }
         if let Some(effective_from) = self.effective_from {
             out.put_u64_le(effective_from.0);
@@ -56,23 +56,23 @@ impl Membership {
     pub fn decode(bytes: &[u8]) -> Result<Self, MembershipError> {
         let mut rest = bytes;
         let from = &mut rest;
-        let version = from.try_get_u8().map_err(cut)?;
+        let version = from.try_get_u8().map_err(truncated)?;
         if !(PLAIN..=WITH_BOTH).contains(&version) {
             return Err(MembershipError("its version is unknown; use a newer program"));
         }
         let (voters, outgoing, learners) = (decode_set(from)?, decode_set(from)?, decode_set(from)?);
         let mut membership = Self::new(voters, outgoing, learners)?;
         for _ in 0..decode_count(from, 3 * Self::MEMBERS_MAX)? {
-            let node = NodeId(from.try_get_u64_le().map_err(cut)?);
-            let store = StoreId(from.try_get_u128_le().map_err(cut)?);
-            let length = usize::from(from.try_get_u8().map_err(cut)?);
-            let (address, behind) = from.split_at_checked(length).ok_or(MembershipError(CUT_SHORT))?;
-            *from = behind;
+            let node = NodeId(from.try_get_u64_le().map_err(truncated)?);
+            let store = StoreId(from.try_get_u128_le().map_err(truncated)?);
+            let length = usize::from(from.try_get_u8().map_err(truncated)?);
+            let (address, tail) = from.split_at_checked(length).ok_or(MembershipError(CUT_SHORT))?;
+            *from = tail;
             let address = str::from_utf8(address).map_err(|_| MembershipError("an address is no text"))?;
             membership = membership.with_address(node, address)?.with_store(node, store)?;
         }
         if [WITH_EFFECTIVE_FROM, WITH_BOTH].contains(&version) {
-            membership.effective_from = Some(Index(from.try_get_u64_le().map_err(cut)?));
+            membership.effective_from = Some(Index(from.try_get_u64_le().map_err(truncated)?));
         }
         if [WITH_RETURNS, WITH_BOTH].contains(&version) {
             for node in decode_set(from)? {
@@ -91,13 +91,13 @@ impl Membership {
 
 const CUT_SHORT: &str = "it is cut short";
 
-fn cut(_: bytes::TryGetError) -> MembershipError {
+fn truncated(_: bytes::TryGetError) -> MembershipError {
     MembershipError(CUT_SHORT)
 }
 
-fn decode_count(from: &mut &[u8], most: usize) -> Result<usize, MembershipError> {
-    let count = from.try_get_u32_le().map_err(cut)? as usize;
-    if count > most { Err(MembershipError(TOO_MANY)) } else { Ok(count) }
+fn decode_count(from: &mut &[u8], count_max: usize) -> Result<usize, MembershipError> {
+    let count = from.try_get_u32_le().map_err(truncated)? as usize;
+    if count > count_max { Err(MembershipError(TOO_MANY)) } else { Ok(count) }
 }
 
 fn encode_set(nodes: &[NodeId], out: &mut BytesMut) {
@@ -107,5 +107,5 @@ fn encode_set(nodes: &[NodeId], out: &mut BytesMut) {
 
 fn decode_set(from: &mut &[u8]) -> Result<Vec<NodeId>, MembershipError> {
     let count = decode_count(from, Membership::MEMBERS_MAX)?;
-    (0..count).map(|_| from.try_get_u64_le().map(NodeId).map_err(cut)).collect()
+    (0..count).map(|_| from.try_get_u64_le().map(NodeId).map_err(truncated)).collect()
 }

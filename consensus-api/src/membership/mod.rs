@@ -21,7 +21,7 @@ mod encoding;
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Membership {
     /// The member sets. Shared, because every part of a node has a copy that it compares with the engine's membership.
-    all: Arc<Members>,
+    sets: Arc<Members>,
     /// The first index that the outgoing voters do not decide, if the change takes effect at an index.
     effective_from: Option<Index>,
 }
@@ -86,9 +86,9 @@ impl Membership {
     ) -> Result<Self, MembershipError> {
         let (voters, outgoing) = (sorted(voters)?, sorted(outgoing)?);
         let learners = sorted(learners.into_iter().filter(|node| !voters.contains(node)))?;
-        let all =
+        let sets =
             Members { voters: SmallVec::from_slice(&voters), outgoing, learners, infos: SmallVec::new() };
-        Ok(Self { all: Arc::new(all), effective_from: None })
+        Ok(Self { sets: Arc::new(sets), effective_from: None })
     }
 
     /// Sets the address of `node`. An empty string removes the address.
@@ -126,13 +126,13 @@ impl Membership {
     /// # Errors
     /// Returns a [`MembershipError`] if the node is not a voter.
     pub fn with_return_of(self, voter: NodeId) -> Result<Self, MembershipError> {
-        if !self.all.voters.contains(&voter) {
+        if !self.sets.voters.contains(&voter) {
             return Err(MembershipError("a node is to have a vote back that has none to lose"));
         }
-        let others = self.all.voters.iter().copied().filter(|node| *node != voter);
-        let learners = self.all.learners.iter().copied().chain([voter]);
+        let others = self.sets.voters.iter().copied().filter(|node| *node != voter);
+        let learners = self.sets.learners.iter().copied().chain([voter]);
         let mut changed =
-            Self::new(others, self.all.outgoing.iter().copied(), learners)?.with_member_info_of(&self);
+            Self::new(others, self.sets.outgoing.iter().copied(), learners)?.with_member_info_of(&self);
         changed.effective_from = self.effective_from;
         changed.update_info(voter, |info| info.returns = true)?;
         Ok(changed)
@@ -141,16 +141,16 @@ impl Membership {
     /// Copies from `other` the member details (address, store, promotion flag) that this membership lacks.
     #[must_use]
     pub fn with_member_info_of(mut self, other: &Self) -> Self {
-        for known in &other.all.infos {
+        for details in &other.sets.infos {
             // The error only means that the node is not a member here.
-            let _ = self.update_info(known.node, |info| {
+            let _ = self.update_info(details.node, |info| {
                 if info.address.is_empty() {
-                    info.address.clone_from(&known.address);
+                    info.address.clone_from(&details.address);
                 }
                 if info.store == StoreId::default() {
-                    info.store = known.store;
+                    info.store = details.store;
                 }
-                info.returns |= known.returns;
+                info.returns |= details.returns;
             });
         }
         self
@@ -165,7 +165,7 @@ impl Membership {
         outgoing: impl IntoIterator<Item = NodeId>,
         effective_from: Index,
     ) -> Result<Self, MembershipError> {
-        Arc::make_mut(&mut self.all).outgoing = sorted(outgoing)?;
+        Arc::make_mut(&mut self.sets).outgoing = sorted(outgoing)?;
         self.effective_from = Some(effective_from);
         Ok(self)
     }
@@ -173,9 +173,9 @@ impl Membership {
     /// Removes the outgoing voters, which ends a change.
     #[must_use]
     pub fn without_outgoing(mut self) -> Self {
-        let Members { voters, outgoing, learners, infos } = Arc::make_mut(&mut self.all);
+        let Members { voters, outgoing, learners, infos } = Arc::make_mut(&mut self.sets);
         (*outgoing, self.effective_from) = (Box::default(), None);
-        infos.retain(|known| voters.contains(&known.node) || learners.contains(&known.node));
+        infos.retain(|details| voters.contains(&details.node) || learners.contains(&details.node));
         self
     }
 
@@ -194,8 +194,8 @@ impl Membership {
         if !self.contains(node) {
             return Err(MembershipError("a node is described that is no member"));
         }
-        let Members { infos, learners, .. } = Arc::make_mut(&mut self.all);
-        let found = infos.binary_search_by_key(&node, |known| known.node);
+        let Members { infos, learners, .. } = Arc::make_mut(&mut self.sets);
+        let found = infos.binary_search_by_key(&node, |details| details.node);
         let at = found.unwrap_or_else(|at| {
             let unknown =
                 MemberInfo { node, address: Box::default(), store: StoreId::default(), returns: false };
@@ -211,8 +211,8 @@ impl Membership {
     }
 
     fn info(&self, node: NodeId) -> Option<&MemberInfo> {
-        let at = self.all.infos.binary_search_by_key(&node, |known| known.node).ok()?;
-        Some(&self.all.infos[at])
+        let at = self.sets.infos.binary_search_by_key(&node, |details| details.node).ok()?;
+        Some(&self.sets.infos[at])
     }
 
     /// Returns the address of `node`, if known.
@@ -229,55 +229,55 @@ impl Membership {
 
     /// Returns the store on which `node` persists its votes, if known.
     pub fn store(&self, node: NodeId) -> Option<StoreId> {
-        self.info(node).map(|known| known.store).filter(|store| *store != StoreId::default())
+        self.info(node).map(|details| details.store).filter(|store| *store != StoreId::default())
     }
 
     /// Returns whether `node` was demoted to learner because it lost its disk, and is promoted back once it holds the whole log again.
     pub fn returns(&self, node: NodeId) -> bool {
-        self.info(node).is_some_and(|known| known.returns)
+        self.info(node).is_some_and(|details| details.returns)
     }
 
     /// Returns the voters, in ascending order.
     pub fn voters(&self) -> &[NodeId] {
-        &self.all.voters
+        &self.sets.voters
     }
 
     /// Returns the voters from before the current change. The slice is empty if no change is in progress.
     pub fn outgoing(&self) -> &[NodeId] {
-        &self.all.outgoing
+        &self.sets.outgoing
     }
 
     /// Returns the members that receive the log but do not vote. During a change, includes the outgoing voters that become learners.
     pub fn learners(&self) -> &[NodeId] {
-        &self.all.learners
+        &self.sets.learners
     }
 
     /// Returns whether a change is in progress.
     pub fn is_joint(&self) -> bool {
-        !self.all.outgoing.is_empty()
+        !self.sets.outgoing.is_empty()
     }
 
     /// Returns whether `node` is a voter or an outgoing voter.
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.all.voters.contains(&node) || self.all.outgoing.contains(&node)
+        self.sets.voters.contains(&node) || self.sets.outgoing.contains(&node)
     }
 
     /// Returns whether `node` is a member.
     pub fn contains(&self, node: NodeId) -> bool {
-        self.is_voter(node) || self.all.learners.contains(&node)
+        self.is_voter(node) || self.sets.learners.contains(&node)
     }
 
     /// Returns each member once: first the voters, then the outgoing voters, then the learners.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let leaving = self.all.outgoing.iter().filter(|node| !self.all.voters.contains(node));
-        let learning = self.all.learners.iter().filter(|node| !self.all.outgoing.contains(node));
-        self.all.voters.iter().chain(leaving).chain(learning).copied()
+        let leaving = self.sets.outgoing.iter().filter(|node| !self.sets.voters.contains(node));
+        let learning = self.sets.learners.iter().filter(|node| !self.sets.outgoing.contains(node));
+        self.sets.voters.iter().chain(leaving).chain(learning).copied()
     }
 
     /// Returns whether `holds` is true of a quorum: a majority of the voters and, during a change, also of the outgoing voters.
     pub fn quorum_holds(&self, mut holds: impl FnMut(NodeId) -> bool) -> bool {
-        quorum::majority_holds(&self.all.voters, &mut holds)
-            && (self.all.outgoing.is_empty() || quorum::majority_holds(&self.all.outgoing, holds))
+        quorum::majority_holds(&self.sets.voters, &mut holds)
+            && (self.sets.outgoing.is_empty() || quorum::majority_holds(&self.sets.outgoing, holds))
     }
 
     /// Returns the largest value that a quorum has reached, such as a match index, or `None` without voters. `reached` returns each member's
@@ -287,24 +287,24 @@ impl Membership {
         scratch: &mut Vec<V>,
         mut reached: impl FnMut(NodeId) -> V,
     ) -> Option<V> {
-        let incoming = quorum::majority_reached(&self.all.voters, scratch, &mut reached)?;
-        if self.all.outgoing.is_empty() {
+        let incoming = quorum::majority_reached(&self.sets.voters, scratch, &mut reached)?;
+        if self.sets.outgoing.is_empty() {
             return Some(incoming);
         }
-        Some(incoming.min(quorum::majority_reached(&self.all.outgoing, scratch, reached)?))
+        Some(incoming.min(quorum::majority_reached(&self.sets.outgoing, scratch, reached)?))
     }
 
     /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method compares no members.
     #[doc(hidden)]
     #[inline]
     pub fn is_clone_of(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.all, &other.all) && self.effective_from == other.effective_from
+        Arc::ptr_eq(&self.sets, &other.sets) && self.effective_from == other.effective_from
     }
 
     /// Returns whether both memberships have the same voters, outgoing voters and learners. Addresses and stores are ignored.
     pub fn has_same_members(&self, other: &Self) -> bool {
-        (&self.all.voters, &self.all.outgoing, &self.all.learners)
-            == (&other.all.voters, &other.all.outgoing, &other.all.learners)
+        (&self.sets.voters, &self.sets.outgoing, &self.sets.learners)
+            == (&other.sets.voters, &other.sets.outgoing, &other.sets.learners)
     }
 }
 

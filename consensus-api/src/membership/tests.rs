@@ -52,7 +52,7 @@ fn member_info_is_copied_only_for_remaining_members() {
     assert_eq!((new.address(one), new.address(three), new.store(two)), (None, Some("c"), Some(StoreId(7))));
     let unknown = new.clone().with_store(two, StoreId::default()).unwrap();
     assert_eq!(unknown.store(two), None);
-    assert!(new.clone().with_address(one, "a").is_err(), "it is no member");
+    assert!(new.clone().with_address(one, "a").is_err(), "node 1 is not a member");
     assert!(new.with_address(two, &"x".repeat(256)).is_err());
 }
 
@@ -62,11 +62,11 @@ fn moving_member_has_new_and_former_address() {
     let members = Membership::of_voters([NodeId(1), two]).unwrap().with_address(two, "a").unwrap();
     assert_eq!((members.address(two), members.moves_from(two)), (Some("a"), None));
     for former in ["a", ""] {
-        let moves = members.clone().with_move(two, "b", former).unwrap();
-        assert_eq!((moves.address(two), moves.moves_from(two)), (Some("b"), Some(former)));
-        assert_eq!(Membership::decode(&moves.encode()).as_ref(), Ok(&moves));
-        let there = moves.with_address(two, "b").unwrap();
-        assert_eq!((there.address(two), there.moves_from(two)), (Some("b"), None));
+        let moving = members.clone().with_move(two, "b", former).unwrap();
+        assert_eq!((moving.address(two), moving.moves_from(two)), (Some("b"), Some(former)));
+        assert_eq!(Membership::decode(&moving.encode()).as_ref(), Ok(&moving));
+        let moved = moving.with_address(two, "b").unwrap();
+        assert_eq!((moved.address(two), moved.moves_from(two)), (Some("b"), None));
     }
 }
 
@@ -86,20 +86,20 @@ fn outgoing_voter_is_member_until_change_takes_effect() {
     let new = new.with_member_info_of(&old);
     assert!(new.is_joint() && new.contains(NodeId(1)) && new.effective_from() == Some(Index(9)));
     assert_eq!(new.store(NodeId(1)), Some(StoreId(7)));
-    let over = new.without_outgoing();
-    assert!(!over.is_joint() && !over.contains(NodeId(1)) && over.effective_from().is_none());
-    assert_eq!((over.store(NodeId(1)), over.store(NodeId(2))), (None, Some(StoreId(8))));
+    let completed = new.without_outgoing();
+    assert!(!completed.is_joint() && !completed.contains(NodeId(1)) && completed.effective_from().is_none());
+    assert_eq!((completed.store(NodeId(1)), completed.store(NodeId(2))), (None, Some(StoreId(8))));
 }
 
 #[test]
 fn demoted_voter_is_marked_returning_until_promoted() {
     let two = NodeId(2);
     let before = Membership::new(ids(&[1, 2, 3]), [], ids(&[4])).unwrap().with_address(two, "b").unwrap();
-    let without = before.clone().with_return_of(two).unwrap();
-    assert_eq!((without.voters(), without.learners()), (&ids(&[1, 3])[..], &ids(&[2, 4])[..]));
-    assert!(without.returns(two) && !without.returns(NodeId(4)));
+    let demoted = before.clone().with_return_of(two).unwrap();
+    assert_eq!((demoted.voters(), demoted.learners()), (&ids(&[1, 3])[..], &ids(&[2, 4])[..]));
+    assert!(demoted.returns(two) && !demoted.returns(NodeId(4)));
     let between = Membership::new(ids(&[1, 3]), ids(&[1, 2, 3]), ids(&[2, 4])).unwrap();
-    assert!(between.with_member_info_of(&without).returns(two), "the flag is kept during the change");
-    let again = before.with_member_info_of(&without);
-    assert!(!again.returns(two) && again.address(two) == Some("b"));
+    assert!(between.with_member_info_of(&demoted).returns(two), "the flag is kept during the change");
+    let promoted = before.with_member_info_of(&demoted);
+    assert!(!promoted.returns(two) && promoted.address(two) == Some("b"));
 }

@@ -28,7 +28,7 @@ use crate::{Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, P
 /// The size of a record's header, in bytes.
 pub const HEADER_BYTES: usize = 72;
 /// The offset at which the checksummed part of the header begins.
-const FIXED_FROM: usize = 32;
+const CHECKSUMMED_FROM: usize = 32;
 /// The maximum size of a body, in bytes. A larger length in a header is corruption, and is rejected before any allocation.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 
@@ -83,7 +83,7 @@ pub enum RecordError {
 /// Computes the checksum of an entry, which covers all fields that the proposing node set. Generation and index are excluded.
 pub fn checksum(entry: &Entry) -> u32 {
     let header = header(entry);
-    crc32c::crc32c_append(crc32c::crc32c(&header[FIXED_FROM..]), &entry.body)
+    crc32c::crc32c_append(crc32c::crc32c(&header[CHECKSUMMED_FROM..]), &entry.body)
 }
 
 /// Encodes the header of an entry's record.
@@ -133,7 +133,7 @@ pub fn decode_behind(header: &[u8; HEADER_BYTES], bytes: &mut Bytes) -> Result<E
         let (have, need) = (HEADER_BYTES + bytes.len(), HEADER_BYTES + body_len);
         return Err(RecordError::Short { have, need });
     }
-    let found = crc32c::crc32c_append(crc32c::crc32c(&header[FIXED_FROM..]), &bytes[..body_len]);
+    let found = crc32c::crc32c_append(crc32c::crc32c(&header[CHECKSUMMED_FROM..]), &bytes[..body_len]);
     if found != entry.checksum {
         return Err(RecordError::Checksum { found, stated: entry.checksum });
     }
@@ -152,7 +152,7 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     if bytes.len() < need {
         return Err(RecordError::Short { have: bytes.len(), need });
     }
-    let found = crc32c::crc32c(&bytes[FIXED_FROM..need]);
+    let found = crc32c::crc32c(&bytes[CHECKSUMMED_FROM..need]);
     if found != entry.checksum {
         return Err(RecordError::Checksum { found, stated: entry.checksum });
     }
@@ -162,7 +162,7 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
 /// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot interpret its content.
 pub fn is_whole(bytes: &[u8]) -> bool {
     let stated = bytes.get(4..8);
-    bytes.len() >= HEADER_BYTES && stated == Some(&crc32c::crc32c(&bytes[FIXED_FROM..]).to_le_bytes())
+    bytes.len() >= HEADER_BYTES && stated == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
 }
 
 /// Reads a record's header. Returns the entry without its body, and the body's length. Does not verify the checksum, which needs the

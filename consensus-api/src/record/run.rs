@@ -25,10 +25,10 @@ pub use check::{Joint, check};
 /// The size of a delta record's header, in bytes.
 const DELTA_HEADER_BYTES: usize = 12;
 
-const SHORTER: RecordError = RecordError::Run("are cut short");
-const LONGER: RecordError = RecordError::Run("have bytes left over behind them");
-const MEMBERSHIP: RecordError = RecordError::Run("hold a membership, which is never part of a run");
-const BEYOND: RecordError = RecordError::Run("go beyond the last index there is");
+const TRUNCATED: RecordError = RecordError::Run("are cut short");
+const TRAILING_BYTES: RecordError = RecordError::Run("have bytes left over behind them");
+const CONTAINS_MEMBERSHIP: RecordError = RecordError::Run("hold a membership, which is never part of a run");
+const INDEX_OVERFLOW: RecordError = RecordError::Run("go beyond the last index there is");
 
 /// A zero-copy view of an encoded run.
 #[derive(Debug)]
@@ -43,39 +43,40 @@ pub struct Run<'a> {
     bodies: &'a [u8],
 }
 
-/// Encodes a run: `first`, followed by as many entries from `behind` as can join the run within `bytes_max` bytes in total. Returns the
-/// number of entries taken from `behind`. A membership entry never joins a run, because recovery reads every membership entry.
+/// Encodes a run: `first`, followed by as many entries from `following` as can join the run within `bytes_max` bytes in total. Returns the
+/// number of entries taken from `following`. A membership entry never joins a run, because recovery reads every membership entry.
 pub fn encode<'a>(
     first: &'a Entry,
-    behind: &mut Peekable<impl Iterator<Item = &'a Entry>>,
+    following: &mut Peekable<impl Iterator<Item = &'a Entry>>,
     bytes_max: usize,
     out: &mut impl BufMut,
 ) -> u16 {
     super::encode(first, out);
-    let (mut before, mut further, mut bytes) = (first, 0, first.record_len());
-    while let Some(next) = behind.peek() {
+    let (mut previous, mut further, mut bytes) = (first, 0, first.record_len());
+    while let Some(next) = following.peek() {
         bytes += DELTA_HEADER_BYTES + next.body.len();
-        let Some(head) = head(before, next).filter(|_| bytes <= bytes_max && further < u16::MAX) else {
+        let Some(head) = delta_header(previous, next).filter(|_| bytes <= bytes_max && further < u16::MAX)
+        else {
             break;
         };
         out.put_slice(&head);
         out.put_slice(&next.body);
-        (before, further) = (next, further + 1);
-        behind.next();
+        (previous, further) = (next, further + 1);
+        following.next();
     }
     further
 }
 
-/// Returns the delta header of `next` relative to `before`, or `None` if `next` cannot join the run.
+/// Returns the delta header of `next` relative to `previous`, or `None` if `next` cannot join the run.
 #[inline]
-fn head(before: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTES]> {
-    let follows = before.index < next.index
-        && before.index.next() == next.index
-        && before.generation == next.generation
-        && before.kind == next.kind
-        && before.flags == next.flags
-        && before.proposal.node == next.proposal.node
-        && before.proposal.incarnation == next.proposal.incarnation
+fn delta_header(previous: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTES]> {
+    let follows = previous.index < next.index
+        && previous.index.next() == next.index
+        && previous.generation == next.generation
+        && previous.kind == next.kind
+        && previous.flags == next.flags
+        && previous.proposal.node == next.proposal.node
+        && previous.proposal.incarnation == next.proposal.incarnation
         && next.kind != EntryKind::Membership;
     if !follows {
         return None;
@@ -85,8 +86,8 @@ fn head(before: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTES]> {
     out.put_u32_le(next.checksum);
     out.put_u16_le(next.body.len().try_into().ok()?);
     out.put_u16_le(next.count.try_into().ok()?);
-    out.put_u16_le(next.proposal.sequence.checked_sub(before.proposal.sequence)?.try_into().ok()?);
-    out.put_u16_le(next.time.0.checked_sub(before.time.0)?.try_into().ok()?);
+    out.put_u16_le(next.proposal.sequence.checked_sub(previous.proposal.sequence)?.try_into().ok()?);
+    out.put_u16_le(next.time.0.checked_sub(previous.time.0)?.try_into().ok()?);
     Some(head)
 }
 
@@ -101,19 +102,19 @@ impl<'a> Run<'a> {
         let (first, first_bytes) =
             if further == 0 { super::check(bytes)? } else { super::decode_header(bytes)? };
         if further > 0 && first.kind == EntryKind::Membership {
-            return Err(MEMBERSHIP);
+            return Err(CONTAINS_MEMBERSHIP);
         }
         let bodies = &bytes[HEADER_BYTES..];
         let bytes_min = first_bytes + usize::from(further) * DELTA_HEADER_BYTES;
         if bodies.len() < bytes_min {
-            return Err(SHORTER);
+            return Err(TRUNCATED);
         }
         if further == 0 && bodies.len() > bytes_min {
-            return Err(LONGER);
+            return Err(TRAILING_BYTES);
         }
         // The largest index is reserved: it means "to the end".
         if first.index.0.checked_add(u64::from(further) + 1).is_none() {
-            return Err(BEYOND);
+            return Err(INDEX_OVERFLOW);
         }
         Ok(Self { first, first_bytes, further, bodies })
     }
@@ -145,33 +146,35 @@ impl<'a> Run<'a> {
         let mut next = Some((first, first_bytes));
         std::iter::from_fn(move || {
             let (mut entry, bytes) = next.take()?;
-            let Some((own, behind)) = bodies.split_at_checked(bytes) else { return Some(Err(SHORTER)) };
-            entry.body = body(own);
+            let Some((body_bytes, tail)) = bodies.split_at_checked(bytes) else {
+                return Some(Err(TRUNCATED));
+            };
+            entry.body = body(body_bytes);
             let found = super::checksum(&entry);
             if found != entry.checksum {
                 return Some(Err(RecordError::Checksum { found, stated: entry.checksum }));
             }
-            bodies = behind;
+            bodies = tail;
             if further > 0 {
-                let Some((head, behind)) = bodies.split_first_chunk() else { return Some(Err(SHORTER)) };
-                (further, bodies) = (further - 1, behind);
+                let Some((head, tail)) = bodies.split_first_chunk() else { return Some(Err(TRUNCATED)) };
+                (further, bodies) = (further - 1, tail);
                 next = Some(decode_delta(&entry, *head));
             } else if !bodies.is_empty() {
-                return Some(Err(LONGER));
+                return Some(Err(TRAILING_BYTES));
             }
             Some(Ok(entry))
         })
     }
 }
 
-/// Decodes the delta header `head` relative to `before`. Returns the entry without its body, and the length of the body.
+/// Decodes the delta header `head` relative to `previous`. Returns the entry without its body, and the length of the body.
 #[inline]
-fn decode_delta(before: &Entry, head: [u8; DELTA_HEADER_BYTES]) -> (Entry, usize) {
+fn decode_delta(previous: &Entry, head: [u8; DELTA_HEADER_BYTES]) -> (Entry, usize) {
     let mut from = &head[..];
     let checksum = from.get_u32_le();
     let bytes = usize::from(from.get_u16_le());
     let count = from.get_u16_le().into();
-    let mut next = Entry { checksum, count, body: Bytes::new(), index: before.index.next(), ..*before };
+    let mut next = Entry { checksum, count, body: Bytes::new(), index: previous.index.next(), ..*previous };
     next.proposal.sequence = next.proposal.sequence.wrapping_add(from.get_u16_le().into());
     next.time = LogTime(next.time.0.wrapping_add(from.get_u16_le().into()));
     (next, bytes)

@@ -42,7 +42,7 @@ impl DiskSpace {
     #[doc(hidden)]
     pub fn note_of_change(self, before: Self) -> Option<&'static str> {
         match self {
-            room if room == before => None,
+            level if level == before => None,
             Self::Ample => Some("the disk has room again: requests are accepted"),
             Self::Spent => {
                 Some("the disk is full, the reserve included: entries from other members are refused, too")

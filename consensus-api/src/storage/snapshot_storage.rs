@@ -56,8 +56,8 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns a [`StorageError`] if the snapshot cannot be created.
-    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.begin(&delivery.mark).await
+    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        self.begin(&incoming.mark).await
     }
 
     /// Opens the newest finished snapshot, if there is one.

@@ -123,7 +123,7 @@ fn parse(text: &str) -> Result<(String, u16), String> {
         });
     }
     if let Some(inner) = bare.strip_prefix('[') {
-        return bracketed(inner);
+        return parse_bracketed(inner);
     }
     let Some((host, port)) = bare.rsplit_once(':') else {
         return Err(match bare.parse::<u16>() {
@@ -147,13 +147,13 @@ fn parse(text: &str) -> Result<(String, u16), String> {
                 format!("it has more than one colon; {EXPECTED_FORMAT}")
             });
         };
-        let port = port_of(&format!("[{host}]"), port)?;
+        let port = parse_port(&format!("[{host}]"), port)?;
         return Ok((host, port));
     }
     if host.len() > HOST_BYTES_MAX {
         return Err(format!("its host is longer than {HOST_BYTES_MAX} bytes; {EXPECTED_FORMAT}"));
     }
-    Ok((host.to_owned(), port_of(host, port)?))
+    Ok((host.to_owned(), parse_port(host, port)?))
 }
 
 /// Strips an optional `tcp://` prefix, and rejects any other scheme.
@@ -173,14 +173,14 @@ fn is_allowed(c: char) -> bool {
 }
 
 /// Parses what follows the opening bracket of an IPv6 address.
-fn bracketed(inner: &str) -> Result<(String, u16), String> {
+fn parse_bracketed(inner: &str) -> Result<(String, u16), String> {
     let Some((host, rest)) = inner.split_once(']') else {
         return Err("its bracket is not closed; write [IPv6 address]:port, such as [::1]:7000".to_owned());
     };
     let Some(port) = rest.strip_prefix(':') else {
         return Err(format!("it has no port; write [{host}]:PORT, such as [{host}]:7000"));
     };
-    let port = port_of(&format!("[{host}]"), port)?;
+    let port = parse_port(&format!("[{host}]"), port)?;
     let wrong = || "brackets are for an IPv6 address; write any other host without them".to_owned();
     Ok((ipv6(host).ok_or_else(wrong)?, port))
 }
@@ -197,7 +197,7 @@ fn ipv6(text: &str) -> Option<String> {
     }
 }
 
-fn port_of(host: &str, port: &str) -> Result<u16, String> {
+fn parse_port(host: &str, port: &str) -> Result<u16, String> {
     port.parse().map_err(|_| match port {
         "" => format!("it has no port; write {host}:PORT, such as {host}:7000"),
         _ => format!("its port is no number from 1 to 65535; write {host}:PORT, such as {host}:7000"),
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn parse_valid_address_succeeds() {
-        for (written, meant) in [
+        for (written, canonical) in [
             ("127.0.0.1:7000", "127.0.0.1:7000"),
             (" node_1.example:7000\n", "node_1.example:7000"),
             ("tcp://10.0.0.1:7000", "10.0.0.1:7000"),
@@ -230,8 +230,12 @@ mod tests {
             ("node-1.example.:1", "node-1.example.:1"),
         ] {
             let address: Address = written.parse().unwrap_or_else(|error| panic!("{error}"));
-            assert_eq!(address.to_string(), meant);
-            assert_eq!(address.to_string().parse(), Ok(address), "its own form means the same");
+            assert_eq!(address.to_string(), canonical);
+            assert_eq!(
+                address.to_string().parse(),
+                Ok(address),
+                "the displayed address parses to the same address"
+            );
         }
     }
 

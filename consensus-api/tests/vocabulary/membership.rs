@@ -13,16 +13,16 @@ fn ids(count: Range<usize>) -> impl Strategy<Value = Vec<NodeId>> {
 }
 
 fn new(voters: Vec<NodeId>, outgoing: Vec<NodeId>, learners: Vec<NodeId>) -> Membership {
-    Membership::new(voters, outgoing, learners).expect("a few")
+    Membership::new(voters, outgoing, learners).expect("the membership is valid")
 }
 
 fn memberships() -> impl Strategy<Value = Membership> {
-    let known = prop::collection::vec((0..10_u64, "[a-z:0-9]{0,9}", 0..3_u128), 0..6);
-    (ids(0..7), ids(0..7), ids(0..4), known, 0..20_u64).prop_map(
-        |(voters, outgoing, learners, known, returning)| {
+    let details = prop::collection::vec((0..10_u64, "[a-z:0-9]{0,9}", 0..3_u128), 0..6);
+    (ids(0..7), ids(0..7), ids(0..4), details, 0..20_u64).prop_map(
+        |(voters, outgoing, learners, details, returning)| {
             let membership = new(voters, outgoing, learners);
             let membership = membership.clone().with_return_of(NodeId(returning)).unwrap_or(membership);
-            known.into_iter().fold(membership, |membership, (node, address, store)| {
+            details.into_iter().fold(membership, |membership, (node, address, store)| {
                 let node = NodeId(node);
                 let described = membership.clone().with_address(node, &address);
                 described
@@ -33,8 +33,8 @@ fn memberships() -> impl Strategy<Value = Membership> {
     )
 }
 
-fn more_than_half(of: &[NodeId], set: &Ids) -> bool {
-    of.iter().filter(|node| set.contains(node)).count() * 2 > of.len()
+fn more_than_half(voters: &[NodeId], set: &Ids) -> bool {
+    voters.iter().filter(|node| set.contains(node)).count() * 2 > voters.len()
 }
 
 proptest! {
@@ -64,9 +64,9 @@ proptest! {
 
     #[test]
     fn quorum_reached_agrees_with_quorum_holds(membership in memberships(), reached in any::<[u8; 10]>()) {
-        let of = |node: NodeId| reached[node.0 as usize];
-        let by_hand = reached.iter().copied().filter(|&value| membership.quorum_holds(|node| of(node) >= value)).max();
-        prop_assert_eq!(membership.quorum_reached(&mut Vec::new(), of), by_hand);
+        let value_of = |node: NodeId| reached[node.0 as usize];
+        let expected = reached.iter().copied().filter(|&value| membership.quorum_holds(|node| value_of(node) >= value)).max();
+        prop_assert_eq!(membership.quorum_reached(&mut Vec::new(), value_of), expected);
     }
 
     #[test]
@@ -76,7 +76,7 @@ proptest! {
         let (before, after) = (self::new(old, Vec::new(), Vec::new()), self::new(new, Vec::new(), Vec::new()));
         for simple in [before, after] {
             let both = simple.quorum_holds(|node| agree.contains(&node)) && joint.quorum_holds(|node| !agree.contains(&node));
-            prop_assert!(!both, "{simple:?} and {joint:?} decide apart");
+            prop_assert!(!both, "{simple:?} and {joint:?} have disjoint quorums");
         }
     }
 
@@ -101,7 +101,7 @@ proptest! {
 #[test]
 fn decode_excessive_count_fails_before_allocating() {
     let beyond = [&[1][..], &(Membership::MEMBERS_MAX as u32 + 1).to_le_bytes()].concat();
-    let refused = Membership::decode(&beyond).expect_err("one too many");
+    let refused = Membership::decode(&beyond).expect_err("the count exceeds the limit");
     assert!(refused.to_string().starts_with("not a membership: it has too many members"));
 }
 

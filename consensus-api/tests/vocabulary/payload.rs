@@ -64,7 +64,7 @@ proptest! {
     #[test]
     fn serde_snapshot_round_trips_and_wrong_length_fails(value in values()) {
         let mut bytes = Vec::new();
-        SerdeSnapshot(value.clone()).write_to(&mut bytes).expect("a vector takes all");
+        SerdeSnapshot(value.clone()).write_to(&mut bytes).expect("writing to a vector succeeds");
         prop_assert_eq!(SerdeSnapshot::<Command>::read_from(&mut &bytes[..]), Ok(value));
         prop_assert!(SerdeSnapshot::<Command>::read_from(&mut &bytes[..bytes.len() - 1]).is_err());
         bytes.push(0);
@@ -84,7 +84,7 @@ fn decode_count_beyond_input_fails() {
 fn encode_oversized_value_fails_at_limit() {
     let value = vec![Bytes::from(vec![7; 1 << 20]); 1000];
     let mut out = BytesMut::new();
-    let refused = value.encode(&mut out).expect_err("a GiB");
+    let refused = value.encode(&mut out).expect_err("1 GiB exceeds the limit");
     assert_eq!(refused.to_string(), "it takes more than 67108864 bytes");
     assert!(out.len() <= 64 << 20);
     assert!(value[..60].to_vec().encode(&mut BytesMut::new()).is_ok());
@@ -96,7 +96,7 @@ fn raw_bytes_are_not_copied() {
     let raw = Raw::decode(bytes.clone()).expect("any bytes are raw");
     assert_eq!(raw.0.as_ptr(), bytes.as_ptr());
     assert_eq!(encoded(&raw), bytes);
-    let proposed = raw.into_bytes().expect("it consists of bytes");
+    let proposed = raw.into_bytes().expect("raw bytes always encode");
     assert_eq!(proposed.as_ptr(), bytes.as_ptr());
 }
 

@@ -34,7 +34,7 @@ proptest! {
         prop_assert_eq!(out.len(), entries.iter().map(Entry::record_len).sum::<usize>());
         let mut bytes = out.freeze();
         for entry in &entries {
-            prop_assert_eq!(&record::decode(&mut bytes).expect("it was just encoded"), entry);
+            prop_assert_eq!(&record::decode(&mut bytes).expect("an encoded record decodes"), entry);
         }
         prop_assert!(bytes.is_empty());
     }
@@ -55,7 +55,7 @@ proptest! {
         let whole = encoded(&entry);
         for bit in CHECKED_FROM * 8..whole.len() * 8 {
             let mut bytes = flipped(&whole, bit);
-            prop_assert!(record::decode(&mut bytes).is_err(), "bit {} went unseen", bit);
+            prop_assert!(record::decode(&mut bytes).is_err(), "bit {} flipped without detection", bit);
             prop_assert_eq!(bytes.len(), whole.len());
         }
     }
@@ -65,7 +65,7 @@ proptest! {
         let whole = encoded(&entry);
         for bit in 0..8 * 8 {
             let mut bytes = flipped(&whole.repeat(3), bit);
-            prop_assert!(record::decode(&mut bytes).is_err(), "bit {} went unseen", bit);
+            prop_assert!(record::decode(&mut bytes).is_err(), "bit {} flipped without detection", bit);
         }
     }
 
@@ -197,6 +197,6 @@ fn decode_with_maximum_length_reports_short() {
 fn decode_does_not_copy_body() {
     let mut bytes = encoded(&golden_entry()).freeze();
     let body_at = bytes[HEADER_BYTES..].as_ptr();
-    let entry = record::decode(&mut bytes).expect("it is whole");
+    let entry = record::decode(&mut bytes).expect("the record is complete");
     assert_eq!(entry.body.as_ptr(), body_at);
 }

@@ -15,9 +15,13 @@ fn entry(index: u64, bytes: usize) -> Entry {
 }
 
 fn encoded(entries: &[Entry], bytes_max: usize) -> (Vec<u8>, u16) {
-    let (mut out, mut behind) = (Vec::new(), entries[1..].iter().peekable());
-    let further = run::encode(&entries[0], &mut behind, bytes_max, &mut out);
-    assert_eq!(behind.count(), entries.len() - 1 - usize::from(further), "what does not fit stays");
+    let (mut out, mut following) = (Vec::new(), entries[1..].iter().peekable());
+    let further = run::encode(&entries[0], &mut following, bytes_max, &mut out);
+    assert_eq!(
+        following.count(),
+        entries.len() - 1 - usize::from(further),
+        "entries that do not fit stay in the iterator"
+    );
     (out, further)
 }
 
@@ -51,7 +55,7 @@ fn bit_flip_in_run_never_changes_proposed_content() {
         let is_covered = !(8..32).contains(&(bit / 8));
         assert_eq!(run::check(&damaged, further).is_err(), is_covered, "bit {bit}");
         if let Ok(read) = decoded(&damaged, further) {
-            assert!(!is_covered, "bit {bit} went unseen");
+            assert!(!is_covered, "bit {bit} flipped without detection");
             assert!(read.iter().map(fixed).eq(entries.iter().map(fixed)));
         }
     }
@@ -59,8 +63,9 @@ fn bit_flip_in_run_never_changes_proposed_content() {
 
 #[test]
 fn check_verifies_runs_even_of_unknown_kind() {
-    let of = |count: u64| (1..=count).map(|index| entry(index, index as usize % 30)).collect::<Vec<_>>();
-    for entries in [of(1), of(63), of(64), of(200)] {
+    let entries_upto =
+        |count: u64| (1..=count).map(|index| entry(index, index as usize % 30)).collect::<Vec<_>>();
+    for entries in [entries_upto(1), entries_upto(63), entries_upto(64), entries_upto(200)] {
         let (mut bytes, further) = encoded(&entries, usize::MAX);
         let mut joint = Joint::default();
         entries.iter().for_each(|entry| joint.push(entry.checksum));
@@ -70,11 +75,12 @@ fn check_verifies_runs_even_of_unknown_kind() {
         bytes.push(0);
         assert!(run::check(&bytes, further).is_err());
     }
-    let checksums: Vec<u8> = of(200).iter().flat_map(|entry| entry.checksum.to_le_bytes()).collect();
-    let (bytes, further) = encoded(&of(200), usize::MAX);
+    let checksums: Vec<u8> =
+        entries_upto(200).iter().flat_map(|entry| entry.checksum.to_le_bytes()).collect();
+    let (bytes, further) = encoded(&entries_upto(200), usize::MAX);
     assert_eq!(run::check(&bytes, further), Ok(crc32c::crc32c(&checksums)));
     // An entry of an unknown kind does not decode, but its checksum can still be verified.
-    let (mut newer, _) = encoded(&of(1), usize::MAX);
+    let (mut newer, _) = encoded(&entries_upto(1), usize::MAX);
     newer[32] = 99;
     let checksum = crc32c::crc32c(&newer[32..]).to_le_bytes();
     newer[4..8].copy_from_slice(&checksum);

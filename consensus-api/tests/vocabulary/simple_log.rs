@@ -17,7 +17,7 @@ use quorate_consensus_api::{
 
 /// The calls that a [`Gated`] log has received.
 #[derive(Default)]
-struct Seen {
+struct Calls {
     /// The batches passed to `write`, in order.
     started: Vec<Batch>,
     /// The channel that completes the write in progress.
@@ -27,35 +27,35 @@ struct Seen {
 
 /// A log whose writes complete only when the test calls `finish_write`.
 #[derive(Clone, Default)]
-struct Gated(Arc<Mutex<Seen>>);
+struct Gated(Arc<Mutex<Calls>>);
 
 impl Gated {
-    fn seen<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
-        look(&mut self.0.lock().expect("no test panics with the lock held"))
+    fn calls<T>(&self, inspect: impl FnOnce(&mut Calls) -> T) -> T {
+        inspect(&mut self.0.lock().expect("no test panics with the lock held"))
     }
 
     fn finish_write(&self, result: io::Result<()>) {
-        let gate = self.seen(|seen| seen.gate.take()).expect("a write is in progress");
+        let gate = self.calls(|calls| calls.gate.take()).expect("a write is in progress");
         gate.send(result).expect("the write waits");
     }
 
     fn started(&self) -> Vec<Batch> {
-        self.seen(|seen| seen.started.clone())
+        self.calls(|calls| calls.started.clone())
     }
 }
 
 #[async_trait]
 impl SimpleLog for Gated {
     fn open(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
-        self.seen(|seen| seen.attached += 1);
+        self.calls(|calls| calls.attached += 1);
         Ok(Recovered::default())
     }
 
     async fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let (gate, opened) = oneshot::channel();
-        self.seen(|seen| {
-            seen.started.push(batch);
-            assert!(seen.gate.replace(gate).is_none(), "a second write was begun beside the first");
+        self.calls(|calls| {
+            calls.started.push(batch);
+            assert!(calls.gate.replace(gate).is_none(), "2 writes ran concurrently");
         });
         opened.await.expect("the test opens every gate").map_err(StorageError::io("cannot write", "log"))
     }
@@ -197,7 +197,7 @@ fn read_during_write_does_not_wait() {
     assert!(fixture.poll().is_pending());
     let reader = fixture.storage.reader().clone();
     let read = reader.read(Index(7)..Index(8), usize::MAX).now_or_never();
-    let entries = read.expect("at once").expect("the log can be read");
+    let entries = read.expect("the read does not wait").expect("the log can be read");
     assert_eq!(entries, [Entry::noop(Generation::ZERO, Index(7))]);
 }
 
@@ -214,7 +214,7 @@ fn attach_after_reader_is_created_fails() {
     assert_eq!(fixture.storage.attach(&identity).expect("a new log"), Recovered::default());
     let reader = fixture.storage.reader();
     assert!(matches!(fixture.storage.attach(&identity), Err(StorageError::Unsupported { .. })));
-    assert_eq!(fixture.log.seen(|seen| seen.attached), 1);
+    assert_eq!(fixture.log.calls(|calls| calls.attached), 1);
     drop(reader);
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn ops() -> impl Strategy<Value = Op> {
         Op::SnapshotMark(SnapshotMark {
             index,
             generation,
-            membership: Membership::of_voters([NodeId(node)]).expect("a few members"),
+            membership: Membership::of_voters([NodeId(node)]).expect("the membership is valid"),
         })
     });
     prop_oneof![

@@ -21,9 +21,12 @@ impl ChosenState<'_> {
     /// Panics if this state violates an invariant.
     pub(crate) fn check(&self, invariants: &mut Invariants) {
         let Self { log, commit, .. } = *self;
-        invariants.hold(log.compacted() <= log.snapshot_index(), "only what a snapshot covers is compacted");
-        invariants.hold(log.snapshot_index() <= commit, "only what is chosen is in a snapshot");
-        invariants.hold(self.applied <= commit, "only what is chosen is applied");
+        invariants.hold(
+            log.compacted() <= log.snapshot_index(),
+            "only entries that a snapshot covers are compacted",
+        );
+        invariants.hold(log.snapshot_index() <= commit, "a snapshot covers only chosen slots");
+        invariants.hold(self.applied <= commit, "only chosen slots are applied");
         invariants.hold(self.watermark <= commit, "the watermark covers chosen slots only");
         invariants.hold(log.holds(Index::ZERO, commit, Generation::ZERO), "no committed slot is a hole");
         log.check(invariants);
@@ -38,26 +41,27 @@ impl ChosenState<'_> {
         let promised = self.acceptor.promised();
         invariants.hold(self.node == after.node, "a member keeps its id");
         invariants.hold(promised <= after.acceptor.promised(), "promises only grow");
-        invariants.hold(self.commit <= after.commit, "what is chosen stays chosen");
-        invariants.hold(self.applied <= after.applied, "what is applied stays applied");
-        invariants.hold(self.log.compacted() <= after.log.compacted(), "what is compacted stays compacted");
+        invariants.hold(self.commit <= after.commit, "the commit index never decreases");
+        invariants.hold(self.applied <= after.applied, "the applied index never decreases");
+        invariants.hold(self.log.compacted() <= after.log.compacted(), "compacted entries stay compacted");
         let (seen, seen_after) = (self.acceptor.round_seen(), after.acceptor.round_seen());
         invariants.hold(seen <= seen_after, "rounds that were seen are not forgotten");
         for run in self.log.runs().iter().filter(|run| run.last > after.log.compacted()) {
             for slot in [run.first.max(after.log.compacted().next()), run.last] {
-                let now = after.log.ballot_at(slot);
+                let ballot = after.log.ballot_at(slot);
                 invariants.hold(
-                    now >= Some(run.generation),
+                    ballot >= Some(run.generation),
                     "the ballot of a slot only grows, and no slot is emptied",
                 );
-                let kept = slot > self.commit || now == Some(run.generation);
-                invariants.hold(kept, "a slot that is known to be chosen is not written again");
+                let is_unchanged = slot > self.commit || ballot == Some(run.generation);
+                invariants.hold(is_unchanged, "a slot that is known to be chosen is not written again");
             }
         }
         for run in after.log.runs() {
-            let new = self.log.ballot_at(run.last) != Some(run.generation) && run.last > after.commit;
+            let is_newly_accepted =
+                self.log.ballot_at(run.last) != Some(run.generation) && run.last > after.commit;
             invariants.hold(
-                !new || run.generation >= promised,
+                !is_newly_accepted || run.generation >= promised,
                 "below the promise only chosen values are accepted",
             );
         }

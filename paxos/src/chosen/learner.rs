@@ -10,9 +10,9 @@ pub(crate) struct Learner {
     /// The member that reported `chosen_elsewhere`.
     source: NodeId,
     /// True while a catch-up request to `source` is in flight.
-    pub(crate) asked: bool,
+    pub(crate) is_request_in_flight: bool,
     /// This member's commit index at the last call of [`catch_up`](Self::catch_up).
-    seen: Index,
+    last_commit: Index,
 }
 
 impl Learner {
@@ -30,8 +30,8 @@ impl Learner {
 
     /// Returns the member to ask for the slots above this member's `commit`, or `None` if no higher slot is known to be chosen.
     pub(crate) fn ask(&mut self, commit: Index) -> Option<NodeId> {
-        self.asked = commit < self.chosen_elsewhere;
-        self.asked.then_some(self.source)
+        self.is_request_in_flight = commit < self.chosen_elsewhere;
+        self.is_request_in_flight.then_some(self.source)
     }
 
     /// Handles chosen entries from a member whose commit index is `reported`. If the entries advanced this member's commit index from
@@ -51,7 +51,7 @@ impl Learner {
 
     /// Returns true if this member's commit index has advanced since the last [`catch_up`](Self::catch_up).
     pub(crate) fn has_moved(&self, commit: Index) -> bool {
-        self.seen != commit
+        self.last_commit != commit
     }
 
     /// Detects a stalled catch-up; called periodically. If more is chosen elsewhere but `commit` has not advanced since the last call, a
@@ -59,7 +59,7 @@ impl Learner {
     /// discarded. Members that still have a higher commit index will report it again.
     pub(crate) fn catch_up(&mut self, commit: Index) -> Option<NodeId> {
         if self.has_moved(commit) {
-            self.seen = commit;
+            self.last_commit = commit;
             return None;
         }
         let source = self.ask(commit);

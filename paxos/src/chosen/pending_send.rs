@@ -39,7 +39,7 @@ impl<A> Default for PendingSends<A> {
 
 impl<A> PendingSends<A> {
     /// Returns the pending send for member `to`, creating it if necessary.
-    pub(crate) fn of(&mut self, to: NodeId) -> &mut PendingSend<A> {
+    pub(crate) fn get_or_insert(&mut self, to: NodeId) -> &mut PendingSend<A> {
         let at = self.0.iter().position(|pending| pending.to == to).unwrap_or_else(|| self.add(to));
         &mut self.0[at]
     }
@@ -65,8 +65,8 @@ impl<A> PendingSends<A> {
     }
 
     /// Records that the requested range was sent to member `to`, and returns the kind of that range.
-    pub(crate) fn sent(&mut self, to: NodeId) -> Option<Purpose> {
-        let pending = self.of(to);
+    pub(crate) fn record_sent(&mut self, to: NodeId) -> Option<Purpose> {
+        let pending = self.get_or_insert(to);
         let purpose = pending.loading.take();
         match purpose {
             Some(Purpose::Proposed) => pending.proposed = false,
@@ -92,7 +92,7 @@ impl<A> PendingSends<A> {
         if slot <= log.compacted() {
             effects.snapshots_needed.push(from);
         } else {
-            self.of(from).chosen = Some(slot);
+            self.get_or_insert(from).chosen = Some(slot);
         }
     }
 }

@@ -45,10 +45,10 @@ impl MultiPaxos {
         let end = self.commit.plus(self.window);
         let Leadership { ballot, peers, noops, .. } = &mut **leading;
         for peer in peers.iter_mut().filter(|peer| peer.lacks_proposals(log.last())) {
-            let pending = self.pending_sends.of(peer.id);
+            let pending = self.pending_sends.get_or_insert(peer.id);
             while pending.loading.is_none()
                 && peer.may_send(limits)
-                && let Some((first, last)) = peer.due(log, *ballot).filter(|(first, _)| *first <= end)
+                && let Some((first, last)) = peer.next_range(log, *ballot).filter(|(first, _)| *first <= end)
             {
                 let last = last.min(end);
                 let (cut, are_noops) = noops.cut(first, last, NOOPS_MIN);
@@ -61,7 +61,7 @@ impl MultiPaxos {
                     let body = Body::AcceptNoops { tidings: info, first, last };
                     effects.send(peer.id, After::Now, Message { ballot: *ballot, body });
                     // The receiver expands the range into entries, so flow control counts the size of those entries.
-                    peer.sent(first, last, last.next().since(first) as usize * HEADER_BYTES);
+                    peer.record_sent(first, last, last.next().since(first) as usize * HEADER_BYTES);
                 } else {
                     (pending.loading, peer.loading) = (Some(Purpose::Proposed), true);
                     let message = Message { ballot: *ballot, body: Body::Accept(info) };

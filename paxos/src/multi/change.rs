@@ -28,8 +28,9 @@ use super::peer::Peer;
 use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;
 
-const QUORUMS: &str = "quorums of the configured sizes would not intersect among so many voters";
-const NOT_NOW: &str = "the leader is still recovering or is transferring leadership; retry the request";
+const QUORUMS_DISJOINT: &str = "quorums of the configured sizes would not intersect among so many voters";
+const LEADER_NOT_READY: &str =
+    "the leader is still recovering or is transferring leadership; retry the request";
 
 impl MultiPaxos {
     /// Handles a request to change the membership to `target`.
@@ -42,8 +43,8 @@ impl MultiPaxos {
         let leader = self.admit_change(&target).map(|()| self.acceptor.promised());
         let (request, at) = ((proposal, target), (self.timers.now, self.commit));
         let newest = self.configurations.newest();
-        if let Some(grown) = self.change.on_request(request, leader, newest, at, effects) {
-            self.propose_membership(proposal, grown);
+        if let Some(with_learners) = self.change.on_request(request, leader, newest, at, effects) {
+            self.propose_membership(proposal, with_learners);
         }
     }
 
@@ -54,7 +55,7 @@ impl MultiPaxos {
             return Err(MembershipChange::OUTGOING);
         }
         if self.quorums.check(target).is_err() {
-            return Err(Refusal::Invalid(QUORUMS));
+            return Err(Refusal::Invalid(QUORUMS_DISJOINT));
         }
         if self.change.changes_voters(self.configurations.newest()) {
             return Err(MembershipChange::IN_PROGRESS);
@@ -63,7 +64,7 @@ impl MultiPaxos {
             return Err(MembershipChange::ENDING); // possibly the change of an earlier leader
         }
         if leading.barrier().is_none() || self.transfer.is_in_progress() {
-            return Err(Refusal::NotYet(NOT_NOW));
+            return Err(Refusal::NotYet(LEADER_NOT_READY));
         }
         Ok(())
     }
@@ -82,15 +83,15 @@ impl MultiPaxos {
         {
             return;
         }
-        if let Ok(described) = newest.clone().with_store(member, store) {
-            self.propose_membership(ProposalId::default(), described);
+        if let Ok(with_store) = newest.clone().with_store(member, store) {
+            self.propose_membership(ProposalId::default(), with_store);
         }
     }
 
     /// Returns true if a membership is waiting to be proposed, is not known to be chosen, or does not yet govern all open slots.
     pub(super) fn is_change_open(&self) -> bool {
-        let waits = matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
-        waits
+        let is_queued = matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
+        is_queued
             || self.configurations.takes_effect_at().is_some()
             || self.log.memberships().last().is_some_and(|entry| entry.index > self.commit)
     }
@@ -114,17 +115,16 @@ impl MultiPaxos {
         }
         let Some(waiting) = leading.membership.take() else { return };
         let ((proposal, membership), newest) = (*waiting, self.configurations.newest());
-        let written = if membership.voters() == newest.voters() {
+        let body = if membership.voters() == newest.voters() {
             membership.encode()
         } else {
             let outgoing = newest.voters().iter().copied();
-            let Ok(with_effect_from) = membership.with_effect_from(outgoing, leading.next.plus(window))
-            else {
+            let Ok(scheduled) = membership.with_effect_from(outgoing, leading.next.plus(window)) else {
                 return;
             };
-            with_effect_from.with_member_info_of(newest).encode()
+            scheduled.with_member_info_of(newest).encode()
         };
-        self.propose(Entry::new(EntryKind::Membership, 0, proposal, LogTime::ZERO, written), effects);
+        self.propose(Entry::new(EntryKind::Membership, 0, proposal, LogTime::ZERO, body), effects);
         self.propose_queued(effects);
     }
 
@@ -177,7 +177,7 @@ impl MultiPaxos {
         if others_decide && let State::Proposing(leading) = &mut self.state {
             leading.reads.begin_anew(commit);
         }
-        if self.configurations.committed(commit) {
+        if self.configurations.advance_commit(commit) {
             self.refresh_peers();
         }
     }
@@ -224,11 +224,12 @@ impl MultiPaxos {
             return true;
         }
         let (newest, effective_from) = (self.configurations.newest(), self.configurations.effective_from());
-        let knows = |voter| {
-            let reported = leading.peer(voter).map_or(Index::ZERO, |peer| peer.remembered);
+        let has_persisted = |voter| {
+            let reported = leading.peer(voter).map_or(Index::ZERO, |peer| peer.durable_commit);
             (if voter == self.node { self.watermark.durable() } else { reported }) >= effective_from
         };
         effective_from == Index::ZERO
-            || self.quorums.holds(Phase::One, newest, knows) && self.quorums.holds(Phase::Two, newest, knows)
+            || self.quorums.holds(Phase::One, newest, has_persisted)
+                && self.quorums.holds(Phase::Two, newest, has_persisted)
     }
 }

@@ -16,8 +16,8 @@ pub(super) struct Configurations {
     /// The first slot that `newest` governs. Zero if `newest` has the same voters as the previous membership.
     effective_from: Index,
     /// The membership that is being replaced.
-    earlier: Option<Box<Membership>>,
-    /// The newest membership. While `earlier` is set, it includes the outgoing voters, as in the log entry.
+    previous: Option<Box<Membership>>,
+    /// The newest membership. While `previous` is set, it includes the outgoing voters, as in the log entry.
     in_force: Membership,
     /// True if this member is a voter of `in_force`. Cached, because every step reads it.
     has_vote: bool,
@@ -34,10 +34,10 @@ impl Configurations {
             None => chosen.clone(),
         };
         let membership = Membership::of_voters(chosen.outgoing().iter().copied())?;
-        let earlier = (effective_from > commit).then(|| Box::new(membership));
-        let in_force = if earlier.is_some() { chosen } else { newest.clone() };
+        let previous = (effective_from > commit).then(|| Box::new(membership));
+        let in_force = if previous.is_some() { chosen } else { newest.clone() };
         let (has_vote, keeps_vote) = (in_force.is_voter(node), newest.is_voter(node));
-        Ok(Self { newest, effective_from, earlier, in_force, has_vote, keeps_vote })
+        Ok(Self { newest, effective_from, previous, in_force, has_vote, keeps_vote })
     }
 
     /// Returns the newest membership, without the outgoing voters.
@@ -54,7 +54,7 @@ impl Configurations {
     pub(super) fn at(&self, slot: Index) -> &Membership {
         let mut decide = slot < self.effective_from;
         decide &= !mutated("paxos/change-in-force-at-once");
-        self.earlier.as_deref().filter(|_| decide).unwrap_or(&self.newest)
+        self.previous.as_deref().filter(|_| decide).unwrap_or(&self.newest)
     }
 
     /// Returns the last slot that is known to be governed by the same membership as `slot`.
@@ -69,14 +69,14 @@ impl Configurations {
 
     /// Returns [`effective_from`](Self::effective_from) until the commit index has reached that slot.
     pub(super) fn takes_effect_at(&self) -> Option<Index> {
-        self.earlier.as_ref().map(|_| self.effective_from)
+        self.previous.as_ref().map(|_| self.effective_from)
     }
 
     /// Records a new commit index. Returns true if the previous membership has thereby stopped governing open slots.
-    pub(super) fn committed(&mut self, commit: Index) -> bool {
-        let is_over = self.earlier.is_some() && self.effective_from <= commit;
+    pub(super) fn advance_commit(&mut self, commit: Index) -> bool {
+        let is_over = self.previous.is_some() && self.effective_from <= commit;
         if is_over {
-            (self.earlier, self.in_force) = (None, self.newest.clone());
+            (self.previous, self.in_force) = (None, self.newest.clone());
             self.has_vote = self.keeps_vote;
         }
         is_over
@@ -84,7 +84,7 @@ impl Configurations {
 
     /// Returns the memberships that govern open slots.
     pub(super) fn in_use(&self) -> impl Iterator<Item = &Membership> {
-        self.earlier.as_deref().into_iter().chain([&self.newest])
+        self.previous.as_deref().into_iter().chain([&self.newest])
     }
 
     /// Returns true if this member is a voter for any open slot.

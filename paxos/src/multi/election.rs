@@ -28,7 +28,7 @@ impl MultiPaxos {
         if !needs_all {
             self.timers.draw_election();
         }
-        self.learner.asked = false; // the member that was asked may be down
+        self.learner.is_request_in_flight = false; // the member that was asked may be down
         if !self.configurations.has_vote() {
             return self.exchange_commits(effects);
         }
@@ -45,19 +45,19 @@ impl MultiPaxos {
         for voter in self.other_voters() {
             effects.send(voter, After::Now, Message { ballot, body });
         }
-        self.count_agreement(effects);
+        self.count_pre_votes(effects);
     }
 
     /// Schedules an early campaign, staggered by this member's position among the voters, if the member has no active leader.
     pub(super) fn schedule_early_campaign(&mut self) {
-        let place = self.configurations.in_force().voters().iter().position(|voter| *voter == self.node);
-        let waits = match &self.state {
+        let position = self.configurations.in_force().voters().iter().position(|voter| *voter == self.node);
+        let has_no_leader = match &self.state {
             State::Following(following) => !following.leader_active,
             State::PreVote(pre_vote) => pre_vote.needs_all,
             State::Proposing(_) => false,
         };
-        if let Some(place) = place.filter(|_| waits) {
-            self.timers.campaign_early(place);
+        if let Some(position) = position.filter(|_| has_no_leader) {
+            self.timers.campaign_early(position);
         }
     }
 
@@ -98,11 +98,11 @@ impl MultiPaxos {
     pub(super) fn has_same_config(
         &mut self,
         from: NodeId,
-        theirs: QuorumConfig,
+        remote: QuorumConfig,
         effects: &mut Effects<Message>,
     ) -> bool {
-        let (ours, newest) = (self.acceptor.quorum_config(), self.configurations.newest());
-        self.mismatched.check(from, theirs, ours, newest).unwrap_or_else(|problem| {
+        let (local, newest) = (self.acceptor.quorum_config(), self.configurations.newest());
+        self.mismatched.check(from, remote, local, newest).unwrap_or_else(|problem| {
             effects.fatal = Some(problem);
             false
         })
@@ -135,20 +135,20 @@ impl MultiPaxos {
             && !pre_vote.agreed.contains(&from)
         {
             pre_vote.agreed.push(from);
-            self.count_agreement(effects);
+            self.count_pre_votes(effects);
         }
     }
 
     /// Starts a ballot once quorums of both phases have granted the pre-vote. A leader needs phase 1 to be elected, and phase 2 to stay.
-    fn count_agreement(&mut self, effects: &mut Effects<Message>) {
+    fn count_pre_votes(&mut self, effects: &mut Effects<Message>) {
         let State::PreVote(pre_vote) = &self.state else { return };
         let agrees = |voter| pre_vote.agreed.contains(&voter);
-        let both = |membership: &Membership| {
+        let has_both_quorums = |membership: &Membership| {
             self.quorums.holds(Phase::One, membership, agrees)
                 && self.quorums.holds(Phase::Two, membership, agrees)
         };
         let is_unanimous = self.other_voters().into_iter().all(agrees);
-        if self.configurations.in_use().all(both) && (is_unanimous || !pre_vote.needs_all) {
+        if self.configurations.in_use().all(has_both_quorums) && (is_unanimous || !pre_vote.needs_all) {
             self.begin_ballot(Generation::ZERO, effects);
         }
     }

@@ -1,4 +1,6 @@
 //! The acceptor's message handlers: promises, acceptances, and the leader's commit index.
+//!
+//! A *report* lists the values that an acceptor has accepted. The *barrier* is the no-op after which a leader's own proposals start.
 
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
@@ -64,11 +66,11 @@ impl MultiPaxos {
         }
         let part = self.report(slot);
         match (self.acceptor.unsynced(), part.accepted == Generation::ZERO) {
-            (None, false) => self.pending_sends.of(from).accepted = Some((ballot, slot)),
+            (None, false) => self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot)),
             // A message with entries cannot wait for a write, so the first response has none, and the proposer asks again.
             (Some(seq), false) => {
-                let nothing = Part { upto: part.from.prev(), accepted: Generation::ZERO, ..part };
-                effects.send(from, After::Durable(seq), self.promise_message(ballot, nothing));
+                let empty_part = Part { upto: part.from.prev(), accepted: Generation::ZERO, ..part };
+                effects.send(from, After::Durable(seq), self.promise_message(ballot, empty_part));
             }
             (unsynced, true) => {
                 let after = unsynced.map_or(After::Now, After::Durable);
@@ -132,7 +134,7 @@ impl MultiPaxos {
             effects.fatal = Some(mismatch_error(from, info.sizes, sizes));
             return false;
         }
-        self.mismatched.forget();
+        self.mismatched.clear();
         let mut is_higher = ballot > self.acceptor.promised();
         is_higher &= !mutated("paxos/acceptance-promises-nothing");
         if is_higher {
@@ -155,7 +157,7 @@ impl MultiPaxos {
             self.grant_lease();
         }
         self.complete_transfer(effects);
-        self.give_up_earlier(effects);
+        self.forget_earlier_ballots(effects);
         true
     }
 
@@ -183,9 +185,9 @@ impl MultiPaxos {
         // commit index.
         let holds = |entry: &Entry| entry.index > commit || self.holds_at(entry, ballot);
         let mut acknowledged = false;
-        for held in entries.chunk_by(|a, b| holds(a) == holds(b)) {
-            if holds(&held[0]) {
-                let (first, last) = (held[0].index, held[held.len() - 1].index);
+        for chunk in entries.chunk_by(|a, b| holds(a) == holds(b)) {
+            if holds(&chunk[0]) {
+                let (first, last) = (chunk[0].index, chunk[chunk.len() - 1].index);
                 let body = Body::Accepted { first, last, commit, round };
                 let mut after = After::Durable(effects.newest_write());
                 if mutated("paxos/ack-before-sync") {

@@ -23,8 +23,14 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
     let mut invariants = Invariants::default();
     let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
     paxos.chosen_state().check(&mut invariants);
-    invariants.hold(paxos.watermark.durable() <= paxos.watermark.written(), "what is durable was written");
-    invariants.hold(paxos.given_up <= promised, "only ballots below a promised one are given up");
+    invariants.hold(
+        paxos.watermark.durable() <= paxos.watermark.written(),
+        "the durable watermark does not exceed the written watermark",
+    );
+    invariants.hold(
+        paxos.forgotten_below <= promised,
+        "the ballot passed to `forget_below` does not exceed the promised ballot",
+    );
     for membership in paxos.configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
         check_quorums(paxos.quorums, membership, &mut invariants);
     }
@@ -33,10 +39,8 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
             first > commit,
             "a replaced membership is forgotten once the first slot is chosen without it",
         );
-        invariants.hold(
-            first <= commit.plus(paxos.window),
-            "a membership that is chosen decides within the window above it",
-        );
+        invariants
+            .hold(first <= commit.plus(paxos.window), "a chosen membership takes effect within 1 window");
     }
     match &paxos.state {
         State::Following(following) => {
@@ -45,7 +49,7 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
         }
         State::PreVote(pre_vote) => {
             invariants.hold(pre_vote.ballot.node == paxos.node, "a candidate asks for a ballot of its own");
-            invariants.hold(pre_vote.ballot > promised, "a candidate asks for a ballot above all promised");
+            invariants.hold(pre_vote.ballot > promised, "a candidate's ballot exceeds its promised ballot");
         }
         State::Proposing(leading) => check_leading(paxos, leading, &mut invariants),
     }
@@ -63,17 +67,17 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
     others.retain(|id| *id != paxos.node);
     let staying = leading.peers.iter().filter(|peer| peer.leaving.is_none());
     invariants.hold(staying.map(|peer| peer.id).eq(others), "a leader sends to every other member");
-    let mine = log.runs().iter().rev().find(|run| run.generation == ballot && run.last > commit);
+    let newest_own_run = log.runs().iter().rev().find(|run| run.generation == ballot && run.last > commit);
     invariants.hold(
-        mine.is_none_or(|run| run.last <= commit.plus(paxos.window)),
+        newest_own_run.is_none_or(|run| run.last <= commit.plus(paxos.window)),
         "no value is proposed in a slot whose voters are not known yet",
     );
     let accepted = |(first, last): (Index, Index)| {
-        log.of_ballot(first, ballot).is_some_and(|(from, upto)| from == first && last <= upto)
+        log.range_at_ballot(first, ballot).is_some_and(|(from, upto)| from == first && last <= upto)
     };
-    for range in leading.own.ranges() {
-        invariants.hold(range.0 > commit, "votes are kept only for what is not known to be chosen");
-        invariants.hold(accepted(*range), "a leader's own vote is for what its own log holds");
+    for range in leading.own_votes.ranges() {
+        invariants.hold(range.0 > commit, "votes are kept only for slots above the commit index");
+        invariants.hold(accepted(*range), "a leader votes only for values in its own log");
     }
     for (first, last) in leading.noops.ranges() {
         let first = log.compacted().next().max(*first);
@@ -81,9 +85,9 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
             .hold(first > *last || accepted((first, *last)), "a proposed no-op is in the leader's own log");
     }
     let mut newest = None;
-    for (seq, first, last) in leading.writing() {
+    for (seq, first, last) in leading.pending_writes() {
         invariants.hold(newest <= Some(seq), "writes become durable in order");
-        invariants.hold(first <= last && last < leading.next, "only what is proposed is being written");
+        invariants.hold(first <= last && last < leading.next, "pending writes cover only proposed slots");
         newest = Some(seq);
     }
     for peer in &leading.peers {
@@ -92,7 +96,7 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
     check_recovery(paxos, leading, invariants);
     if let Some(barrier) = leading.barrier() {
         invariants.hold(barrier < leading.next, "a leader's own proposals come after the barrier");
-        invariants.hold(leading.next > commit, "a leader that serves has proposed all that is chosen");
+        invariants.hold(leading.next > commit, "a serving leader's next slot is above its commit index");
         invariants.hold(log.last() < leading.next, "no free slot holds anything of an earlier ballot");
         let next = leading.next;
         let promised = |voter| leading.phase_one.has_promised(voter);
@@ -112,7 +116,7 @@ fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inv
         bytes += value.record_len();
         invariants.hold(value.generation < leading.ballot, "a recovered value has a lower ballot");
     }
-    invariants.hold(bytes == phase_one.bytes(), "every byte held is counted once");
+    invariants.hold(bytes == phase_one.bytes(), "the byte count equals the size of the recovered values");
     let promised = paxos.acceptor.unsynced().is_none();
     invariants.hold(
         promised || !phase_one.has_promised(paxos.node),
@@ -124,8 +128,8 @@ fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, invariants:
     invariants.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
     invariants.0 += peer.window.check(&paxos.limits);
     for (first, last) in peer.acked.ranges() {
-        invariants.hold(*first > paxos.commit, "votes are kept only for what is not known to be chosen");
-        invariants.hold(*last <= paxos.log.last(), "only what was proposed is accepted");
+        invariants.hold(*first > paxos.commit, "votes are kept only for slots above the commit index");
+        invariants.hold(*last <= paxos.log.last(), "peers acknowledge only proposed slots");
     }
 }
 
@@ -133,7 +137,10 @@ fn check_peer(paxos: &MultiPaxos, leading: &Leadership, peer: &Peer, invariants:
 pub(super) fn check_step(before: &MultiPaxos, after: &MultiPaxos) -> u64 {
     let mut invariants = Invariants::default();
     before.chosen_state().check_step(&after.chosen_state(), &mut invariants);
-    invariants.hold(before.given_up <= after.given_up, "what is given up stays given up");
+    invariants.hold(
+        before.forgotten_below <= after.forgotten_below,
+        "the ballot passed to `forget_below` never decreases",
+    );
     if let (State::Proposing(old), State::Proposing(new)) = (&before.state, &after.state)
         && old.ballot == new.ballot
     {
@@ -155,7 +162,7 @@ fn check_leading_step(
     chosen: &[Membership],
     invariants: &mut Invariants,
 ) {
-    invariants.hold(old.next <= new.next, "a slot is proposed in once per ballot");
+    invariants.hold(old.next <= new.next, "a ballot proposes at most once in each slot");
     invariants.hold(
         old.barrier().is_none() || old.barrier() == new.barrier(),
         "a ballot has one barrier, and phase 1 happens once",
@@ -170,7 +177,7 @@ fn check_leading_step(
         let confirmed = later.filter(|later| has_its_disk && !peer.has_another_disk(later.store));
         invariants.hold(
             confirmed.is_none_or(|later| (later.commit, later.round) >= (peer.commit, peer.round)),
-            "what a peer confirmed stays confirmed, as long as it has its disk",
+            "a peer's commit index and read round never decrease while it keeps its disk",
         );
     }
 }
@@ -199,26 +206,30 @@ fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, invariants: &mut I
         return;
     }
     for slot in [one.commit.next(), one.commit.plus(one.window)] {
-        let (these, those) = (one.configurations.at(slot).voters(), other.configurations.at(slot).voters());
-        invariants.hold(these == those, "members with the same commit index know the same voters");
+        let (voters_of_one, voters_of_other) =
+            (one.configurations.at(slot).voters(), other.configurations.at(slot).voters());
+        invariants.hold(
+            voters_of_one == voters_of_other,
+            "members with the same commit index know the same voters",
+        );
     }
 }
 
 fn check_votes(leading: &Leadership, member: &MultiPaxos, invariants: &mut Invariants) {
     let Some(peer) = leading.peer(member.node) else { return };
     for (first, last) in peer.acked.ranges() {
-        let held = member.log.holds(*first, *last, leading.ballot);
-        invariants.hold(held, "what was acknowledged is held, at that ballot or a higher one");
+        let is_stored = member.log.holds(*first, *last, leading.ballot);
+        invariants.hold(is_stored, "an acceptor keeps an acknowledged value at that ballot or higher");
     }
-    let counted = leading.phase_one.has_promised(member.node);
+    let is_promise_counted = leading.phase_one.has_promised(member.node);
     invariants.hold(
-        !counted || member.acceptor.promised() >= leading.ballot,
+        !is_promise_counted || member.acceptor.promised() >= leading.ballot,
         "a member that promised a ballot accepts none below it",
     );
     // Only a ballot's owner proposes values at that ballot.
-    let beyond = member.log.of_ballot(leading.next, leading.ballot);
+    let unproposed = member.log.range_at_ballot(leading.next, leading.ballot);
     invariants
-        .hold(beyond.is_none(), "no member holds a value of a ballot that its proposer did not propose");
+        .hold(unproposed.is_none(), "no member holds a value of a ballot that its proposer did not propose");
 }
 
 /// Checks that the leader with the highest promised ballot has seen every value that may be chosen.
@@ -228,26 +239,27 @@ fn check_leader_among(
     members: &[&MultiPaxos],
     invariants: &mut Invariants,
 ) {
-    let highest = members.iter().all(|member| member.acceptor.promised() <= leading.ballot);
-    if !highest || leading.barrier().is_none() {
+    let is_highest_ballot = members.iter().all(|member| member.acceptor.promised() <= leading.ballot);
+    if !is_highest_ballot || leading.barrier().is_none() {
         return;
     }
     for member in members {
-        invariants.hold(
-            member.commit < leading.next,
-            "a leader that serves has proposed, or learnt, all that is chosen",
-        );
+        invariants
+            .hold(member.commit < leading.next, "a serving leader has proposed or learnt every chosen slot");
     }
     let slot = leader.commit;
     let membership = leader.configurations.at(slot);
-    let complete = membership.members().all(|id| members.iter().any(|member| member.node == id));
-    if complete && leading.barrier().is_some_and(|barrier| slot >= barrier) {
+    let has_all_members = membership.members().all(|id| members.iter().any(|member| member.node == id));
+    if has_all_members && leading.barrier().is_some_and(|barrier| slot >= barrier) {
         let holds = |id| {
             let found = members.iter().find(|member| member.node == id);
             found.is_some_and(|member| {
                 member.commit >= slot || member.log.ballot_at(slot) == Some(leading.ballot)
             })
         };
-        invariants.hold(leader.quorums.holds(Phase::Two, membership, holds), "a quorum holds what is chosen");
+        invariants.hold(
+            leader.quorums.holds(Phase::Two, membership, holds),
+            "a quorum stores the last chosen slot",
+        );
     }
 }

@@ -14,10 +14,10 @@ impl MultiPaxos {
         if from != self.node {
             self.learner.observe_commit(from, commit);
         }
-        let waits = matches!(&self.state, State::Following(following) if following.leader_active);
-        if !waits && !self.learner.asked {
+        let has_active_leader = matches!(&self.state, State::Following(following) if following.leader_active);
+        if !has_active_leader && !self.learner.is_request_in_flight {
             let source = self.learner.ask(self.commit);
-            self.ask(source, effects);
+            self.request_chosen(source, effects);
         }
     }
 
@@ -27,10 +27,10 @@ impl MultiPaxos {
             self.learner.observe_commit(self.acceptor.promised().node, following.announced);
         }
         let source = self.learner.catch_up(self.commit);
-        self.ask(source, effects);
+        self.request_chosen(source, effects);
     }
 
-    fn ask(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
+    fn request_chosen(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
         if let Some(source) = source {
             let body = Body::Ask { from: self.commit.next() };
             effects.send(source, After::Now, Message { ballot: self.acceptor.promised(), body });
@@ -55,7 +55,9 @@ impl MultiPaxos {
                 lacking.push((peer.id, slot));
             }
         }
-        lacking.into_iter().for_each(|(peer, slot)| self.pending_sends.of(peer).chosen = Some(slot));
+        lacking
+            .into_iter()
+            .for_each(|(peer, slot)| self.pending_sends.get_or_insert(peer).chosen = Some(slot));
     }
 
     /// Stores chosen entries, as far as they extend the commit index without a gap.
@@ -73,7 +75,7 @@ impl MultiPaxos {
         if !are_chosen(entries, ballot, commit) {
             return;
         }
-        self.learner.asked = false;
+        self.learner.is_request_in_flight = false;
         let before = self.commit;
         for entry in entries {
             if entry.index != self.commit.next() {
@@ -82,7 +84,7 @@ impl MultiPaxos {
             if !self.may_follow(ballot) {
                 break;
             }
-            if self.log.ballot_at(entry.index).is_none_or(|held| held < ballot) {
+            if self.log.ballot_at(entry.index).is_none_or(|accepted| accepted < ballot) {
                 // Storing a value promises its ballot. A proposer with a lower ballot thereby steps down.
                 if ballot > self.acceptor.promised() {
                     self.promise(ballot, effects);
@@ -95,6 +97,6 @@ impl MultiPaxos {
             self.follow_commit(effects); // higher slots that the leader proposed may have been waiting for this gap to close
         }
         let source = self.learner.on_entries(from, commit, before, self.commit);
-        self.ask(source, effects);
+        self.request_chosen(source, effects);
     }
 }

@@ -71,7 +71,7 @@ pub struct MultiPaxos {
     applied: Index,
     learner: Learner,
     /// The outcome of proposals at ballots below this ballot has been reported as unknown.
-    given_up: Generation,
+    forgotten_below: Generation,
     watermark: Watermark,
 
     state: State,
@@ -83,7 +83,7 @@ pub struct MultiPaxos {
     timers: ElectionTimers,
     /// Expiry of the lease granted to the current leader. Until then, only that leader gets a promise. The next promise ends the grant,
     /// because a proposer that gets the promise, or has a quorum of promises elsewhere, violates no lease.
-    granted_until: Time,
+    lease_granted_until: Time,
     /// Scratch buffer for quorum arithmetic.
     scratch: Vec<u64>,
 }
@@ -133,7 +133,7 @@ impl Engine for MultiPaxos {
                 }
             }
             Event::Applied(index) => {
-                assert!(index <= self.commit, "only what is committed is applied");
+                assert!(index <= self.commit, "only committed entries are applied");
                 self.applied = self.applied.max(index);
                 return; // nothing else depends on this event
             }
@@ -150,7 +150,7 @@ impl Engine for MultiPaxos {
             Event::SnapshotTaken { mark, keep_from } => {
                 let index = mark.index;
                 self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
-                self.watermark.write(effects.newest_write(), index);
+                self.watermark.record_write(effects.newest_write(), index);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
             Event::SnapshotSent { .. } => {} // a member that still lacks entries asks again
@@ -318,7 +318,7 @@ impl MultiPaxos {
         self.stop_proposing(effects);
         self.state = State::Following(Following::default());
         self.acceptor.promise(ballot, self.timers.now, &mut self.log, effects);
-        self.granted_until = self.timers.now;
+        self.lease_granted_until = self.timers.now;
     }
 
     /// Advances the commit index. All slots up to `index` must be chosen and in the log.
@@ -329,7 +329,7 @@ impl MultiPaxos {
         let before = std::mem::replace(&mut self.commit, index);
         effects.commit(index);
         if let State::Proposing(leading) = &mut self.state {
-            leading.committed(index, self.log.compacted());
+            leading.discard_votes_upto(index, self.log.compacted());
             if leading.is_overtaken(index) {
                 self.step_down(effects);
             }
@@ -339,14 +339,14 @@ impl MultiPaxos {
             self.refresh_membership(effects);
         }
         self.follow_configurations(before);
-        self.give_up_earlier(effects);
+        self.forget_earlier_ballots(effects);
     }
 
     /// Reports the outcome of earlier ballots' proposals as unknown, once the current ballot's barrier is committed. All lower slots are
     /// decided then. A later leader may still adopt an unreported value that an earlier ballot proposed above the barrier.
-    fn give_up_earlier(&mut self, effects: &mut Effects<Message>) {
+    fn forget_earlier_ballots(&mut self, effects: &mut Effects<Message>) {
         let ballot = self.acceptor.promised();
-        if ballot == self.given_up {
+        if ballot == self.forgotten_below {
             return; // the common case
         }
         let barrier = match &self.state {
@@ -354,8 +354,8 @@ impl MultiPaxos {
             State::Following(following) => following.barrier(),
             State::PreVote(_) => None,
         };
-        if barrier.is_some_and(|barrier| barrier <= self.commit) && ballot > self.given_up {
-            self.given_up = ballot;
+        if barrier.is_some_and(|barrier| barrier <= self.commit) && ballot > self.forgotten_below {
+            self.forgotten_below = ballot;
             effects.forget_below(ballot);
         }
     }
@@ -366,7 +366,7 @@ impl MultiPaxos {
     }
 
     /// Returns true if this member is the only member of the cluster.
-    fn is_only_voter(&self) -> bool {
+    fn is_only_member(&self) -> bool {
         self.configurations.members() == [self.node]
     }
 }
@@ -379,7 +379,7 @@ impl Hash for MultiPaxos {
         } = self;
         (node, initial_members, configurations, quorums, window, acceptor, mismatched, log).hash(state);
         (self.commit, self.applied, &self.learner).hash(state);
-        (self.given_up, &self.watermark, &self.state, &self.pending_sends).hash(state);
+        (self.forgotten_below, &self.watermark, &self.state, &self.pending_sends).hash(state);
         (&self.change, &self.transfer).hash(state);
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Peer {
     /// The newest read confirmation round that the peer has acknowledged.
     pub(super) round: ReadRound,
     /// The commit index that the peer has persisted.
-    pub(super) remembered: Index,
+    pub(super) durable_commit: Index,
     /// Arrival time of the peer's last message or of its last host heartbeat, whichever is later.
     pub(super) contact: UnhashedTime,
     /// Arrival time of the peer's last message.
@@ -73,7 +73,7 @@ impl Peer {
             past: PastEntries::Unknown,
             commit_sent: Index::ZERO,
             round: ReadRound::default(),
-            remembered: Index::ZERO,
+            durable_commit: Index::ZERO,
             contact: UnhashedTime(now),
             last_response: UnhashedTime(now),
             leaving: None,
@@ -92,8 +92,8 @@ impl Peer {
 
     /// Returns the next range of this ballot's entries to send. Slots up to the peer's commit index are skipped, because the peer may have
     /// compacted them and would never acknowledge them.
-    pub(super) fn due(&self, log: &TrackedLog, ballot: Generation) -> Option<(Index, Index)> {
-        log.of_ballot(self.next.max(self.commit.next()).max(log.compacted().next()), ballot)
+    pub(super) fn next_range(&self, log: &TrackedLog, ballot: Generation) -> Option<(Index, Index)> {
+        log.range_at_ballot(self.next.max(self.commit.next()).max(log.compacted().next()), ballot)
     }
 
     /// Returns true if `commit` has not been sent to the peer, and no pending proposals will carry it.
@@ -107,13 +107,13 @@ impl Peer {
     }
 
     /// Records that the entries `first..=last` were sent.
-    pub(super) fn sent(&mut self, first: Index, last: Index, bytes: usize) {
+    pub(super) fn record_sent(&mut self, first: Index, last: Index, bytes: usize) {
         self.window.push(first, last, bytes);
         self.next = last.next();
     }
 
     /// Records the peer's acceptance of `first..=last`. Only slots above the leader's `commit` are kept.
-    pub(super) fn accepted(&mut self, mut first: Index, last: Index, commit: Index) {
+    pub(super) fn record_accepted(&mut self, mut first: Index, last: Index, commit: Index) {
         if mutated("paxos/ack-over-a-gap") {
             first = commit.next();
         }
@@ -176,7 +176,7 @@ impl Peer {
 
     /// Returns the match index: the last slot up to which the peer's log is known to match the leader's log.
     pub(super) fn matched(&self, commit: Index) -> Index {
-        self.commit.max(self.acked.reach(self.commit.min(commit)))
+        self.commit.max(self.acked.contiguous_end(self.commit.min(commit)))
     }
 
     /// Converts this progress into the type that all engines report.

@@ -9,17 +9,17 @@ use crate::chosen::{PendingSend, Purpose};
 impl MultiPaxos {
     /// Records that the node has sent a requested range.
     pub(super) fn on_sent(&mut self, sent: &Sent) {
-        if self.pending_sends.sent(sent.to) == Some(Purpose::Proposed)
+        if self.pending_sends.record_sent(sent.to) == Some(Purpose::Proposed)
             && let Some(peer) = self.peer_mut(sent.to)
         {
             peer.loading = false;
-            peer.sent(sent.first, sent.last, sent.bytes);
+            peer.record_sent(sent.first, sent.last, sent.bytes);
         }
     }
 
     /// Records that the node did not send a requested range. The end of this step requests the range again if it is still needed.
     pub(super) fn on_loaded(&mut self, to: NodeId) {
-        self.pending_sends.of(to).loading = None;
+        self.pending_sends.get_or_insert(to).loading = None;
         if let Some(peer) = self.peer_mut(to) {
             peer.loading = false;
         }

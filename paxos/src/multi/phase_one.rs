@@ -36,7 +36,7 @@ struct Report {
     /// The last slot that the report covers so far. `None` until the voter has promised.
     covered: Option<Index>,
     /// True while a request for the next part is in flight.
-    asked: bool,
+    is_requested: bool,
 }
 
 /// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to `upto` if there are no entries.
@@ -53,7 +53,7 @@ pub(super) struct Part {
 impl PhaseOne {
     /// Creates the state before any promise. `last` is the highest slot in which this member itself has accepted a value.
     pub(super) fn new(voters: Vec<NodeId>, last: Index) -> Self {
-        let report = |voter| Report { voter, covered: None, asked: true };
+        let report = |voter| Report { voter, covered: None, is_requested: true };
         let reports = voters.into_iter().map(report).collect();
         Self { reports, values: BTreeMap::new(), bytes: 0, chosen: Index::ZERO, last }
     }
@@ -85,7 +85,7 @@ impl PhaseOne {
         self.reports.retain(|report| voters.contains(&report.voter));
         for voter in voters {
             if let Err(at) = self.reports.binary_search_by_key(voter, |report| report.voter) {
-                self.reports.insert(at, Report { voter: *voter, covered: None, asked: false });
+                self.reports.insert(at, Report { voter: *voter, covered: None, is_requested: false });
             }
         }
     }
@@ -93,18 +93,18 @@ impl PhaseOne {
     /// Marks this member's own report as not yet requested. That report has to wait until this member's promise is durable.
     pub(super) fn expect_own_report(&mut self, node: NodeId) {
         if let Some(report) = self.report_mut(node) {
-            report.asked = false;
+            report.is_requested = false;
         }
     }
 
     /// Marks all requests in flight as lost, so that they are repeated. Called at every heartbeat.
     pub(super) fn ask_again(&mut self) {
-        self.reports.iter_mut().for_each(|report| report.asked = false);
+        self.reports.iter_mut().for_each(|report| report.is_requested = false);
     }
 
     /// Keeps a reported value unless its slot has a value of a higher ballot. Only the highest *accepted* ballot in *that* slot counts
     /// (frankenpaxos' CASPaxos took the lowest; OCons PR #21 chose per log, not per slot).
-    fn keep(&mut self, entry: &Entry) {
+    fn adopt(&mut self, entry: &Entry) {
         let known = self.values.get(&entry.index).map(|known| known.generation);
         let mut is_higher = known.is_none_or(|known| known < entry.generation);
         is_higher ^= mutated("paxos/lowest-ballot-adopted") && known.is_some();
@@ -154,16 +154,16 @@ impl MultiPaxos {
         if !counts {
             return; // for an earlier ballot, or for another proposer
         }
-        self.contact(from);
+        self.record_contact(from);
         let known = self.commit.max(commit); // chosen slots need no report
         let State::Proposing(leading) = &mut self.state else { return };
         let (next, phase_one) = (leading.next, &mut leading.phase_one);
         let known = known.max(next.prev()); // neither do slots in which this ballot has proposed
-        let sound = is_well_formed(entries)
+        let is_valid = is_well_formed(entries)
             && entries.iter().all(|entry| entry.generation == part.accepted && entry.generation <= ballot)
             && entries.first().is_none_or(|first| first.index == part.from);
-        let Some(report) = phase_one.report_mut(from).filter(|_| sound) else { return };
-        report.asked = false;
+        let Some(report) = phase_one.report_mut(from).filter(|_| is_valid) else { return };
+        report.is_requested = false;
         let covered = report.covered.unwrap_or_default().max(known);
         let upto = entries.last().map_or(part.upto, |last| last.index);
         // A part that does not continue the previous part leaves the slots between uncovered.
@@ -174,7 +174,7 @@ impl MultiPaxos {
         phase_one.last = phase_one.last.max(part.last);
         // Values below the next slot, and values of this ballot, were already adopted from earlier reports.
         let open = entries.iter().filter(|entry| entry.index >= next && entry.generation < ballot);
-        open.for_each(|entry| phase_one.keep(entry));
+        open.for_each(|entry| phase_one.adopt(entry));
     }
 
     /// Requests the missing parts of the reports, within the slot window and a budget in bytes. The part that the next slot depends on is
@@ -192,18 +192,18 @@ impl MultiPaxos {
         }
         let is_full = phase_one.bytes >= self.limits.inflight_bytes_max;
         let end = commit.plus(window);
-        let mut own = None;
+        let mut own_report_from = None;
         for report in &mut phase_one.reports {
             let from = report.covered.unwrap_or_default().max(commit).max(next.prev()).next();
             let wanted = report
                 .covered
                 .is_none_or(|covered| covered < Index(u64::MAX) && from <= end && (!is_full || from <= next));
-            if !wanted || report.asked {
+            if !wanted || report.is_requested {
                 continue;
             }
-            report.asked = true;
+            report.is_requested = true;
             if report.voter == self.node {
-                own = Some(from);
+                own_report_from = Some(from);
             } else {
                 effects.send(
                     report.voter,
@@ -212,7 +212,7 @@ impl MultiPaxos {
                 );
             }
         }
-        if let Some(from) = own {
+        if let Some(from) = own_report_from {
             self.report_to_self(ballot, from);
         }
     }
@@ -223,7 +223,7 @@ impl MultiPaxos {
         if part.accepted == Generation::ZERO {
             self.on_promise(self.node, ballot, part, self.commit, &[]);
         } else {
-            self.pending_sends.of(self.node).accepted = Some((ballot, from));
+            self.pending_sends.get_or_insert(self.node).accepted = Some((ballot, from));
         }
     }
 
@@ -287,9 +287,10 @@ impl MultiPaxos {
             let mut is_free = left.is_none() && slot > phase_one.last;
             is_free |= mutated("paxos/window-frees-slots") && slot > Index(*window);
             let noop = Entry::noop(Generation::ZERO, slot);
+            // A free slot needs complete reports from a quorum. The first free slot gets the barrier; later free slots are left to clients.
             let entry = match left {
                 _ if is_free && covered < Index(u64::MAX) => return,
-                _ if is_free && leading.frees(slot, configurations.last_with_same_voters(slot)) => noop,
+                _ if is_free && leading.mark_free(slot, configurations.last_with_same_voters(slot)) => noop,
                 _ if is_free => continue,
                 Some(entry) => entry,
                 None => {

@@ -32,9 +32,9 @@ pub(super) struct Leadership {
     /// The last slot that is free for new values, because a quorum of its voters has reported no value.
     pub(super) free_upto: Index,
     /// The slots above the commit index that this member has durably accepted at this ballot.
-    pub(super) own: Slots,
+    pub(super) own_votes: Slots,
     /// This member's pending writes as (write, first slot, last slot), oldest first. Each write counts as a vote once it is durable.
-    writing: VecDeque<(WriteSeq, Index, Index)>,
+    pending_writes: VecDeque<(WriteSeq, Index, Index)>,
     pub(super) reads: ReadQueue,
     /// The uncompacted slots in which this ballot has proposed no-ops.
     pub(super) noops: Slots,
@@ -72,8 +72,8 @@ impl Leadership {
             phase_one,
             barrier: None,
             free_upto: Index::ZERO,
-            own: Slots::default(),
-            writing: VecDeque::new(),
+            own_votes: Slots::default(),
+            pending_writes: VecDeque::new(),
             reads: ReadQueue::default(),
             noops: Slots::default(),
             heartbeat: UnhashedTime(now),
@@ -90,7 +90,7 @@ impl Leadership {
     }
 
     /// Marks the slots `slot..=upto` as free. Returns `true` on the first call, when the caller must propose the barrier in `slot`.
-    pub(super) fn frees(&mut self, slot: Index, upto: Index) -> bool {
+    pub(super) fn mark_free(&mut self, slot: Index, upto: Index) -> bool {
         self.free_upto = upto;
         let is_first = self.barrier.is_none();
         self.barrier = self.barrier.or(Some(slot));
@@ -111,18 +111,19 @@ impl Leadership {
 
     /// Returns the slots above the commit index that `member` has durably accepted at this ballot. `node` is this leader's id.
     pub(super) fn votes(&self, node: NodeId, member: NodeId) -> Option<&Slots> {
-        if member == node { Some(&self.own) } else { self.peer(member).map(|peer| &peer.acked) }
+        if member == node { Some(&self.own_votes) } else { self.peer(member).map(|peer| &peer.acked) }
     }
 
     /// Returns the number of members that have accepted any slot above the commit index.
     fn members_with_votes(&self) -> usize {
-        usize::from(!self.own.is_empty()) + self.peers.iter().filter(|peer| !peer.acked.is_empty()).count()
+        usize::from(!self.own_votes.is_empty())
+            + self.peers.iter().filter(|peer| !peer.acked.is_empty()).count()
     }
 
     /// Discards the votes up to the new commit index `index`, and the no-op ranges up to `compacted`.
-    pub(super) fn committed(&mut self, index: Index, compacted: Index) {
+    pub(super) fn discard_votes_upto(&mut self, index: Index, compacted: Index) {
         self.noops.drop_upto(compacted);
-        self.own.drop_upto(index);
+        self.own_votes.drop_upto(index);
         self.peers.iter_mut().for_each(|peer| peer.acked.drop_upto(index));
     }
 
@@ -136,8 +137,8 @@ impl Leadership {
     }
 
     /// Returns this member's pending writes, for the invariant checks.
-    pub(super) fn writing(&self) -> impl Iterator<Item = (WriteSeq, Index, Index)> + '_ {
-        self.writing.iter().copied()
+    pub(super) fn pending_writes(&self) -> impl Iterator<Item = (WriteSeq, Index, Index)> + '_ {
+        self.pending_writes.iter().copied()
     }
 }
 
@@ -159,11 +160,11 @@ impl MultiPaxos {
         }
         let seq = self.log.put(self.timers.now, entry, effects);
         if mutated("paxos/own-vote-before-sync") {
-            leading.own.insert(slot, slot);
+            leading.own_votes.insert(slot, slot);
         }
-        match leading.writing.back_mut() {
+        match leading.pending_writes.back_mut() {
             Some((newest, _, last)) if *newest == seq && last.next() == slot => *last = slot,
-            _ => leading.writing.push_back((seq, slot, slot)),
+            _ => leading.pending_writes.push_back((seq, slot, slot)),
         }
     }
 
@@ -171,11 +172,11 @@ impl MultiPaxos {
     pub(super) fn on_own_votes_durable(&mut self, durable: WriteSeq) {
         let commit = self.commit;
         let State::Proposing(leading) = &mut self.state else { return };
-        while let Some((seq, first, last)) = leading.writing.front().copied()
+        while let Some((seq, first, last)) = leading.pending_writes.front().copied()
             && seq <= durable
         {
-            leading.writing.pop_front();
-            leading.own.insert(first.max(commit.next()), last);
+            leading.pending_writes.pop_front();
+            leading.own_votes.insert(first.max(commit.next()), last);
         }
     }
 
@@ -197,8 +198,9 @@ impl MultiPaxos {
         if leading.members_with_votes() < quorums.size(Phase::Two, members.voters().len()) {
             return false; // the common case, and cheaper than computing the quorum's match index
         }
-        let reach = |voter| leading.votes(node, voter).map_or(0, |votes| votes.reach(commit).0);
-        let chosen = quorums.reached(Phase::Two, members, scratch, reach).map(Index);
+        let contiguous_end =
+            |voter| leading.votes(node, voter).map_or(0, |votes| votes.contiguous_end(commit).0);
+        let chosen = quorums.reached(Phase::Two, members, scratch, contiguous_end).map(Index);
         let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { return false };
         let chosen = chosen.min(configurations.last_with_same_voters(commit.next()));
         self.commit_upto(chosen, effects);
@@ -226,7 +228,7 @@ impl MultiPaxos {
     }
 
     /// Records that a message has arrived from a peer that follows this proposer.
-    pub(super) fn contact(&mut self, from: NodeId) {
+    pub(super) fn record_contact(&mut self, from: NodeId) {
         let now = self.timers.now;
         if let Some(peer) = self.peer_mut(from) {
             (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
@@ -249,7 +251,7 @@ impl MultiPaxos {
             other.into_iter().for_each(|other| other.acked.insert(first, last));
         }
         if let Some(peer) = self.peer_mut(from) {
-            peer.accepted(first, last, commit);
+            peer.record_accepted(first, last, commit);
         }
     }
 
@@ -258,7 +260,7 @@ impl MultiPaxos {
         if self.leads(ballot)
             && let Some(peer) = self.peer_mut(from)
         {
-            peer.remembered = peer.remembered.max(remembered);
+            peer.durable_commit = peer.durable_commit.max(remembered);
             peer.on_heartbeat_response();
         }
     }
@@ -318,11 +320,11 @@ impl MultiPaxos {
     /// * The slot does not arrive, because this member's disk is full or it needs a large snapshot. The member catches up as a follower.
     fn is_stuck_on_chosen_slot(&mut self) -> bool {
         let slot = self.commit.next();
-        let is_coming = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
+        let is_catching_up = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
         let State::Proposing(leading) = &mut self.state else { return false };
         let is_in_flight = self.log.ballot_at(slot) == Some(leading.ballot)
             && leading.peers.iter().all(|peer| peer.commit < slot);
-        if is_coming || slot >= leading.next || is_in_flight {
+        if is_catching_up || slot >= leading.next || is_in_flight {
             leading.complete_at = UnhashedTime(self.timers.now);
         }
         self.timers.is_long_ago(leading.complete_at.0)

@@ -38,6 +38,7 @@ impl MultiPaxos {
 
     pub(super) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
         let State::Proposing(leading) = &self.state else { return None };
+        // Only a serving leader, which has proposed its first no-op (the barrier), sends heartbeats, and only to its peers.
         leading.barrier().and(leading.peer(member))?;
         Some(Message {
             ballot: leading.ballot,

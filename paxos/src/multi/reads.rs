@@ -61,7 +61,7 @@ impl MultiPaxos {
     /// Grants the leader a lease: this member promises nothing to other proposers for the minimum election timeout. The grant starts when
     /// the leader's message arrives, which is later than the start that the leader assumes.
     pub(super) fn grant_lease(&mut self) {
-        self.granted_until = self.timers.now + self.timers.timing.election_timeout_min;
+        self.lease_granted_until = self.timers.now + self.timers.timing.election_timeout_min;
     }
 
     /// Returns true if a lease that this member granted, in this or an earlier incarnation, may still be valid.
@@ -69,7 +69,7 @@ impl MultiPaxos {
         if mutated("paxos/lease-not-granted") {
             return false;
         }
-        self.timers.now < self.granted_until.max(self.timers.votes_from)
+        self.timers.now < self.lease_granted_until.max(self.timers.votes_from)
     }
 
     /// Returns true if the granted leases allow a promise to `proposer`. A valid lease allows it only if the lease was granted to `proposer`

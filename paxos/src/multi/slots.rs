@@ -33,7 +33,7 @@ impl Slots {
     }
 
     /// Returns the last of the consecutive slots that follow `after`, or `after` if the set lacks the next slot.
-    pub(super) fn reach(&self, after: Index) -> Index {
+    pub(super) fn contiguous_end(&self, after: Index) -> Index {
         let range = match &self.ranges[..] {
             [] => return after,
             [only] => Some(only).filter(|(_, end)| *end > after),
@@ -47,17 +47,17 @@ impl Slots {
     }
 
     pub(super) fn contains(&self, slot: Index) -> bool {
-        slot > Index::ZERO && self.reach(slot.prev()) >= slot
+        slot > Index::ZERO && self.contiguous_end(slot.prev()) >= slot
     }
 
-    /// Returns the end of the longest prefix of `first..=last` that lies entirely inside a range of at least `least` slots, or entirely
+    /// Returns the end of the longest prefix of `first..=last` that lies entirely inside a range of at least `len_min` slots, or entirely
     /// outside all such ranges. The flag is true if the prefix lies inside.
-    pub(super) fn cut(&self, first: Index, last: Index, least: u64) -> (Index, bool) {
+    pub(super) fn cut(&self, first: Index, last: Index, len_min: u64) -> (Index, bool) {
         if self.ranges.last().is_none_or(|(_, end)| *end < first) {
             return (last, false);
         }
         let at = self.ranges.partition_point(|(_, end)| *end < first);
-        match self.ranges[at..].iter().find(|(start, end)| end.next().since(*start) >= least) {
+        match self.ranges[at..].iter().find(|(start, end)| end.next().since(*start) >= len_min) {
             Some((start, end)) if *start <= first => (last.min(*end), true),
             Some((start, _)) => (last.min(start.prev()), false),
             None => (last, false),
@@ -91,8 +91,8 @@ mod tests {
         for (first, last) in [(3, 3), (6, 9), (12, 14)] {
             slots.insert(Index(first), Index(last));
         }
-        let cut = |first, last, least| {
-            let (upto, within) = slots.cut(Index(first), Index(last), least);
+        let cut = |first, last, len_min| {
+            let (upto, within) = slots.cut(Index(first), Index(last), len_min);
             (upto.0, within)
         };
         assert_eq!(cut(1, 20, 1), (2, false));
@@ -109,9 +109,9 @@ mod tests {
         let mut slots = Slots::default();
         slots.insert(Index(4), Index(5));
         slots.insert(Index(8), Index(9));
-        assert_eq!((slots.reach(Index(3)), slots.reach(Index(2))), (Index(5), Index(2)));
-        assert_eq!(slots.reach(Index(4)), Index(5));
-        assert_eq!(slots.reach(Index(5)), Index(5));
+        assert_eq!((slots.contiguous_end(Index(3)), slots.contiguous_end(Index(2))), (Index(5), Index(2)));
+        assert_eq!(slots.contiguous_end(Index(4)), Index(5));
+        assert_eq!(slots.contiguous_end(Index(5)), Index(5));
         slots.insert(Index(6), Index(6));
         slots.insert(Index(6), Index(7));
         assert_eq!(slots.ranges(), [(Index(4), Index(9))]);
@@ -121,6 +121,6 @@ mod tests {
         slots.insert(Index(3), Index(2));
         assert_eq!(slots.ranges().len(), 1, "an empty range adds nothing");
         slots.drop_upto(Index(9));
-        assert_eq!(slots.reach(Index(9)), Index(9));
+        assert_eq!(slots.contiguous_end(Index(9)), Index(9));
     }
 }

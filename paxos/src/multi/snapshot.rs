@@ -26,7 +26,7 @@ impl MultiPaxos {
         let index = mark.index;
         self.log.compact(self.timers.now, mark.clone(), index, effects);
         effects.restore = Some(mark);
-        self.watermark.write(effects.newest_write(), index);
+        self.watermark.record_write(effects.newest_write(), index);
         self.commit_upto(index, effects);
         self.refresh_membership(effects);
         self.follow_commit(effects);

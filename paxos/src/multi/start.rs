@@ -13,7 +13,7 @@ use super::{Message, MultiPaxos, MultiPaxosConfig, State};
 use crate::chosen::{Learner, PendingSends};
 use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
-use crate::start::{acceptor_of, chosen_in, refuse};
+use crate::start::{recover_acceptor, recover_commit, refuse};
 
 /// Restores the engine as a follower without a leader, with its old promise.
 ///
@@ -28,15 +28,15 @@ pub(super) fn recover(
     flow.check()?;
     let window = options.window_entries_max;
     // The first release accepted any window, and a cluster keeps the window that it was bootstrapped with.
-    let has_begun = summary.hard_state.is_some();
-    let checked = if has_begun { MultiPaxosConfig::default().window_entries_max } else { window };
+    let is_bootstrapped = summary.hard_state.is_some();
+    let checked = if is_bootstrapped { MultiPaxosConfig::default().window_entries_max } else { window };
     options.clone().window_entries_max(checked).check()?;
     let quorums = Quorums::of(options.phase_1_quorum, options.phase_2_quorum)?;
-    let acceptor = acceptor_of(node, summary, QuorumConfig { window, quorums })?;
-    let commit = chosen_in(summary);
+    let acceptor = recover_acceptor(node, summary, QuorumConfig { window, quorums })?;
+    let commit = recover_commit(summary);
     let log = TrackedLog::recover(summary.clone(), commit);
     let configurations =
-        configurations_of(node, &log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
+        load_configurations(node, &log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
     for membership in configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
         quorums.check(membership)?; // a node that waits to be added knows no voters
     }
@@ -53,26 +53,26 @@ pub(super) fn recover(
         commit,
         applied: log.snapshot_index(),
         learner: Learner::default(),
-        given_up: Generation::ZERO,
+        forgotten_below: Generation::ZERO,
         watermark: Watermark::new(commit),
         state: State::Following(Following::default()),
         change: MembershipChange::default(),
         transfer: Handover::default(),
         pending_sends: PendingSends::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
-        granted_until: now,
+        lease_granted_until: now,
         scratch: Vec::with_capacity(initial_members.members().count()),
         initial_members,
         log,
     };
     let mut has_leases = engine.lease.is_some();
     has_leases &= !mutated("paxos/lease-forgotten-in-a-crash");
-    engine.timers.resume(has_leases, engine.is_only_voter());
+    engine.timers.resume(has_leases, engine.is_only_member());
     engine.schedule_early_campaign();
     Ok(engine)
 }
 
-fn configurations_of(
+fn load_configurations(
     node: NodeId,
     log: &TrackedLog,
     commit: Index,
@@ -85,12 +85,12 @@ fn configurations_of(
 impl MultiPaxos {
     /// Reloads the membership after a membership entry was committed or a snapshot was installed.
     pub(super) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
-        let found = configurations_of(self.node, &self.log, self.commit, &self.initial_members);
-        let sound = found.and_then(|configurations| {
+        let loaded = load_configurations(self.node, &self.log, self.commit, &self.initial_members);
+        let validated = loaded.and_then(|configurations| {
             self.quorums.check(configurations.newest()).map_err(|error| error.to_string())?;
             Ok(configurations)
         });
-        match sound {
+        match validated {
             Ok(configurations) => self.configurations = configurations,
             Err(problem) => effects.fatal = Some(problem),
         }

@@ -63,9 +63,9 @@ impl MultiPaxos {
     /// Starts a ballot at the request of the current leader. A late request from an earlier ballot is ignored.
     pub(super) fn on_take_over(&mut self, from: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
         let is_following = matches!(&self.state, State::Following(following) if following.leader_active);
-        let is_theirs = ballot.node == from && ballot == self.acceptor.promised();
+        let is_from_leader = ballot.node == from && ballot == self.acceptor.promised();
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
-        if is_following && is_theirs && self.configurations.has_vote() && !is_disk_hung {
+        if is_following && is_from_leader && self.configurations.has_vote() && !is_disk_hung {
             self.begin_ballot(ballot, effects);
         }
     }

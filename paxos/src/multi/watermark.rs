@@ -29,7 +29,7 @@ impl Watermark {
     }
 
     /// Records that write `seq` persists the commit index `index`.
-    pub(super) fn write(&mut self, seq: WriteSeq, index: Index) {
+    pub(super) fn record_write(&mut self, seq: WriteSeq, index: Index) {
         if index > self.written {
             self.written = index;
             self.pending.push_back((seq, index));
@@ -52,16 +52,16 @@ impl MultiPaxos {
     /// After a change of voters, the watermark is written at once, together with the promise, which forces a sync. After a power failure, the
     /// new voters must know what the old voters decided without contacting them.
     pub(super) fn write_watermark(&mut self, effects: &mut Effects<Message>) {
-        let (commit, known) = (self.commit, self.watermark.written);
+        let (commit, written_commit) = (self.commit, self.watermark.written);
         let effective_from = self.configurations.effective_from();
-        let is_owed = known < effective_from && effective_from <= commit;
-        let is_due = self.log.is_watermark_due(commit, known);
-        if is_owed {
+        let must_sync = written_commit < effective_from && effective_from <= commit;
+        let is_due = self.log.is_watermark_due(commit, written_commit);
+        if must_sync {
             self.log.write(self.timers.now, Op::HardState(self.acceptor.encoded_promise()), effects);
         }
-        if is_owed || is_due {
+        if must_sync || is_due {
             let seq = effects.write(Op::Watermark(commit));
-            self.watermark.write(seq, commit);
+            self.watermark.record_write(seq, commit);
         }
     }
 }

@@ -31,13 +31,13 @@ pub struct Cell {
 
 impl Cell {
     /// Merges another acceptor's cell by taking the higher promise and the newer accepted state. Returns true if this cell changed.
-    pub(super) fn merge(&mut self, theirs: Self) -> bool {
+    pub(super) fn merge(&mut self, remote: Self) -> bool {
         let ballot_of = |cell: &Self| cell.accepted.as_ref().map(|accepted| accepted.ballot);
         let before = (self.promised, ballot_of(self));
-        if ballot_of(&theirs) > ballot_of(self) {
-            self.accepted = theirs.accepted;
+        if ballot_of(&remote) > ballot_of(self) {
+            self.accepted = remote.accepted;
         }
-        self.promised = self.promised.max(theirs.promised).max(ballot_of(self).unwrap_or_default());
+        self.promised = self.promised.max(remote.promised).max(ballot_of(self).unwrap_or_default());
         before != (self.promised, ballot_of(self))
     }
 }
@@ -122,12 +122,12 @@ impl Journal {
             self.write(key, cell, effects);
         }
         self.compacted = upto;
-        self.mark(membership, effects);
+        self.write_membership(membership, effects);
         effects.write(Op::Compact { upto, generation: JOURNAL_GENERATION });
     }
 
     /// Persists the membership, with its store ids, as a snapshot mark.
-    pub(super) fn mark(&self, membership: &Membership, effects: &mut Effects<Message>) {
+    pub(super) fn write_membership(&self, membership: &Membership, effects: &mut Effects<Message>) {
         let index = self.compacted;
         let generation = if index == Index::ZERO { Generation::ZERO } else { JOURNAL_GENERATION };
         effects.write(Op::SnapshotMark(SnapshotMark { index, generation, membership: membership.clone() }));

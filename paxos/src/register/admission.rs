@@ -25,9 +25,9 @@ pub(super) struct Admission {
     pub(super) store: StoreId,
     pub(super) stage: Stage,
     /// The sequence number of the newest rejoin that this member knows of, which may be its own.
-    pub(super) number: u64,
+    pub(super) rejoin_number: u64,
     /// Time of the next retry to the members that have not responded.
-    pub(super) ask_at: Time,
+    pub(super) retry_at: Time,
     /// Time at which to warn about members that have not responded.
     warn_at: Time,
     /// The last rejected disk of each member, so that each disk causes only one warning.
@@ -61,18 +61,18 @@ impl Admission {
         now: Time,
         warn_at: Time,
     ) -> Result<Self, MessageError> {
-        let (stage, number) = match hard_state.cloned() {
+        let (stage, rejoin_number) = match hard_state.cloned() {
             None if store == StoreId::default() => (Stage::Member, 0),
             None => (Stage::Discovering(BTreeMap::new()), 0),
             Some(mut bytes) => match (bytes.try_get_u8()?, bytes.try_get_u64_le()?) {
-                (REJOINING, number) => (Stage::Rejoining(BTreeMap::new()), number),
-                (CONFIRMING, number) => (Stage::Confirming(BTreeSet::new()), number),
-                (MEMBER, number) => (Stage::Member, number),
+                (REJOINING, rejoin_number) => (Stage::Rejoining(BTreeMap::new()), rejoin_number),
+                (CONFIRMING, rejoin_number) => (Stage::Confirming(BTreeSet::new()), rejoin_number),
+                (MEMBER, rejoin_number) => (Stage::Member, rejoin_number),
                 _ => return Err(MessageError("the admission of this disk cannot be read")),
             },
         };
         let (refused, warnings) = (BTreeMap::new(), Vec::new());
-        Ok(Self { store, stage, number, ask_at: now, warn_at, refused, warnings })
+        Ok(Self { store, stage, rejoin_number, retry_at: now, warn_at, refused, warnings })
     }
 
     /// Returns true if this member responds to phase 1 and phase 2 requests.
@@ -86,7 +86,7 @@ impl Admission {
     }
 
     pub(super) const fn deadline(&self) -> Time {
-        if self.can_vote() { Time::MAX } else { self.ask_at }
+        if self.can_vote() { Time::MAX } else { self.retry_at }
     }
 
     /// Returns the hard state: the stage and the rejoin number.
@@ -98,7 +98,7 @@ impl Admission {
             Stage::Confirming(_) => CONFIRMING,
             Stage::Member | Stage::Replaced(_) => MEMBER,
         });
-        out.put_u64_le(self.number);
+        out.put_u64_le(self.rejoin_number);
         out.freeze()
     }
 }
@@ -106,7 +106,7 @@ impl Admission {
 impl Registers {
     /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
     pub fn non_voting_reason(&self) -> Option<String> {
-        let (node, own) = (self.node, self.admission.store);
+        let (node, own_store) = (self.node, self.admission.store);
         let missing = || self.missing_members().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         match &self.admission.stage {
             Stage::Member => None,
@@ -115,13 +115,13 @@ impl Registers {
                 missing()
             )),
             Stage::Rejoining(_) => Some(format!(
-                "node {node} has a new disk (store {own}); it can vote once every other member has transferred its registers, \
+                "node {node} has a new disk (store {own_store}); it can vote once every other member has transferred its registers, \
                  and node {} has not; start it (if that node has lost its disk too, neither can rejoin: copy the values to a \
                  new cluster)",
                 missing()
             )),
             Stage::Replaced(by) => Some(format!(
-                "the other members have recorded store {by} as the disk of node {node}, but it runs on store {own}, so its \
+                "the other members have recorded store {by} as the disk of node {node}, but it runs on store {own_store}, so its \
                  messages are rejected; stop it if another process runs under its id; otherwise empty its directory and \
                  restart it, and it restores its registers from the other members"
             )),
@@ -162,15 +162,15 @@ impl Registers {
         if self.admission.deadline() > self.now || self.advance_stage(effects) {
             return;
         }
-        self.admission.ask_at = self.now + self.timeouts.retry_after;
-        self.missing_members().into_iter().for_each(|member| self.ask(member, effects));
+        self.admission.retry_at = self.now + self.timeouts.retry_after;
+        self.missing_members().into_iter().for_each(|member| self.send_admission_request(member, effects));
         if self.admission.warn_at <= self.now {
             self.admission.warn_at = Time::MAX;
             self.admission.warnings.extend(self.non_voting_reason());
         }
     }
 
-    pub(super) fn ask(&self, member: NodeId, effects: &mut Effects<Message>) {
+    pub(super) fn send_admission_request(&self, member: NodeId, effects: &mut Effects<Message>) {
         let (key, body) = match &self.admission.stage {
             Stage::Rejoining(transfers) => (TransferProgress::next(transfers.get(&member)), Body::Return),
             _ => (Bytes::new(), Body::Introduce),
@@ -181,7 +181,7 @@ impl Registers {
 
     /// Sends an admission message once all earlier writes are durable.
     fn send(&self, to: NodeId, key: Bytes, body: Body, effects: &mut Effects<Message>) {
-        let ballot = Generation::new(self.admission.number, self.node);
+        let ballot = Generation::new(self.admission.rejoin_number, self.node);
         effects.send(to, After::Durable(effects.newest_write()), Message { key, ballot, body });
     }
 
@@ -211,7 +211,7 @@ impl Registers {
                     .warnings
                     .push(format!("node {} has restored its registers and can vote again", self.node));
             }
-            (self.admission.stage, self.admission.ask_at) = (next, self.now);
+            (self.admission.stage, self.admission.retry_at) = (next, self.now);
             self.write_members(effects);
             if self.admission.can_vote() {
                 self.restart_attempts(effects);
@@ -226,7 +226,7 @@ impl Registers {
             Stage::Discovering(discovered) => {
                 discovered.iter().map(|(node, store)| (*node, *store)).collect()
             }
-            Stage::Rejoining(transfers) => transfers.values().flat_map(TransferProgress::keepers).collect(),
+            Stage::Rejoining(transfers) => transfers.values().flat_map(TransferProgress::stores).collect(),
             Stage::Confirming(_) | Stage::Member | Stage::Replaced(_) => Vec::new(),
         };
         let mut members = self.membership.clone();
@@ -240,7 +240,7 @@ impl Registers {
 
     /// Persists the store ids of all members, and the stage of this disk.
     pub(super) fn write_members(&self, effects: &mut Effects<Message>) {
-        self.journal.mark(&self.membership, effects);
+        self.journal.write_membership(&self.membership, effects);
         effects.write_hard_state(self.admission.encoded_stage());
     }
 

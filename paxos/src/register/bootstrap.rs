@@ -44,11 +44,12 @@ impl Registers {
         number: u64,
         effects: &mut Effects<Message>,
     ) {
-        let is_own = known == self.admission.store || known == StoreId::default();
-        let (is_later, is_newer) = (number > self.admission.number, number >= self.admission.number);
+        let is_own_store = known == self.admission.store || known == StoreId::default();
+        let (is_newer_rejoin, is_current_or_newer) =
+            (number > self.admission.rejoin_number, number >= self.admission.rejoin_number);
         match &mut self.admission.stage {
-            Stage::Discovering(_) if is_own => self.on_discovered(from, store, effects),
-            Stage::Confirming(known_by) if is_own => {
+            Stage::Discovering(_) if is_own_store => self.on_discovered(from, store, effects),
+            Stage::Confirming(known_by) if is_own_store => {
                 known_by.insert(from);
                 self.advance_stage(effects);
             }
@@ -60,8 +61,10 @@ impl Registers {
                 self.begin_rejoin(number, effects);
             }
             // Another member rejoined, or another disk claims this node. Members that sent their state may have recorded that disk since.
-            Stage::Rejoining(_) if is_later || is_newer && !is_own => self.begin_rejoin(number, effects),
-            Stage::Member if is_newer && !is_own => {
+            Stage::Rejoining(_) if is_newer_rejoin || is_current_or_newer && !is_own_store => {
+                self.begin_rejoin(number, effects);
+            }
+            Stage::Member if is_current_or_newer && !is_own_store => {
                 self.admission.stage = Stage::Replaced(known);
                 self.admission.warnings.extend(self.non_voting_reason());
             }

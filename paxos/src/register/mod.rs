@@ -164,9 +164,9 @@ impl Registers {
     }
 
     /// Submits a request. Requests for the same key are executed in order, one at a time.
-    pub fn request(&mut self, now: Time, key: Bytes, asked: Request, effects: &mut Effects<Message>) {
+    pub fn request(&mut self, now: Time, key: Bytes, request: Request, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
-        self.enqueue(&key, asked);
+        self.enqueue(&key, request);
         self.proceed(&key, effects);
     }
 
@@ -183,16 +183,16 @@ impl Registers {
             return;
         }
         let Message { key, ballot, body } = message;
-        let (number, own) = (ballot.round, self.admission.store);
+        let (number, own_store) = (ballot.round, self.admission.store);
         match body {
             Body::Introduce => self.on_introduce(from, store, effects),
             Body::Return => self.on_rejoin(from, store, number, key, effects),
             // Ignore responses to another disk of this node.
-            Body::New { asked } if asked == own => self.on_discovered(from, store, effects),
-            Body::KnownBy { asked, known } if asked == own => {
+            Body::New { asked } if asked == own_store => self.on_discovered(from, store, effects),
+            Body::KnownBy { asked, known } if asked == own_store => {
                 self.on_known_by(from, store, known, number, effects);
             }
-            Body::Supply { asked, keepers, cells } if asked == own => {
+            Body::Supply { asked, keepers, cells } if asked == own_store => {
                 self.on_state_transfer(from, number, key, keepers, cells, effects);
             }
             Body::New { .. } | Body::KnownBy { .. } | Body::Supply { .. } => {}
@@ -293,8 +293,8 @@ impl Registers {
         if self.cells.get(&key).is_some_and(|cell| cell.promised > ballot) {
             return self.nack(from, key, ballot, effects);
         }
-        let held = self.cells.get(&key).and_then(|cell| cell.accepted.as_ref());
-        let after = if held.is_some_and(|held| held.ballot == ballot) {
+        let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.as_ref());
+        let after = if accepted.is_some_and(|accepted| accepted.ballot == ballot) {
             After::Durable(effects.newest_write())
         } else {
             After::Durable(self.accept(&key, ballot, state, effects))
@@ -334,7 +334,7 @@ impl Registers {
         let cell = self.cells.entry(key.clone()).or_default();
         assert!(ballot >= cell.promised, "nothing is accepted below the promise");
         let higher = cell.accepted.as_ref().is_none_or(|old| old.ballot < ballot);
-        assert!(higher, "the ballot of what is accepted only grows");
+        assert!(higher, "the accepted ballot only grows");
         let before = std::mem::replace(&mut cell.promised, ballot);
         cell.accepted = Some(Accepted { ballot, state });
         let seq = self.journal.write(key, cell, effects);

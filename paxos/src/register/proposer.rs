@@ -22,9 +22,9 @@ pub(super) struct Task {
     /// The highest round seen.
     round_seen: u64,
     /// Start time of the ballot in progress.
-    begun: Option<Time>,
+    ballot_started_at: Option<Time>,
     /// True if the last attempt was preempted by a higher ballot.
-    lost: bool,
+    is_preempted: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -88,11 +88,18 @@ impl Hash for Task {
 }
 
 impl Registers {
-    pub(super) fn enqueue(&mut self, key: &Bytes, asked: Request) {
-        let Request { request: id, id: change_id, again, change } = asked;
+    pub(super) fn enqueue(&mut self, key: &Bytes, request: Request) {
+        let Request { request: id, id: change_id, again, change } = request;
         let expires = self.now + self.timeouts.deadline;
         let (requests, due) = (Vec::new(), self.now);
-        let idle = Task { requests, stage: Stage::Idle, due, round_seen: 0, begun: None, lost: false };
+        let idle = Task {
+            requests,
+            stage: Stage::Idle,
+            due,
+            round_seen: 0,
+            ballot_started_at: None,
+            is_preempted: false,
+        };
         let task = self.tasks.entry(key.clone()).or_insert(idle);
         task.requests.push(QueuedRequest { id, change_id, again, change, proposed: false, expires });
     }
@@ -111,7 +118,7 @@ impl Registers {
             task.due = Time::MAX; // `restart_attempts` resumes the task once this member can vote
             return;
         }
-        if request.change == Change::Read && !task.lost {
+        if request.change == Change::Read && !task.is_preempted {
             self.begin_quorum_read(key, effects);
         } else {
             self.prepare(key, effects);
@@ -123,7 +130,7 @@ impl Registers {
         let keys: Vec<Bytes> = self.tasks.keys().cloned().collect();
         for key in keys {
             if let Some(task) = self.tasks.get_mut(&key) {
-                (task.stage, task.due, task.begun) = (Stage::Idle, self.now, None);
+                (task.stage, task.due, task.ballot_started_at) = (Stage::Idle, self.now, None);
             }
             self.proceed(&key, effects);
         }
@@ -150,13 +157,13 @@ impl Registers {
         &mut self,
         from: NodeId,
         key: &Bytes,
-        number: Generation,
+        response_ballot: Generation,
         accepted: Option<Accepted>,
         effects: &mut Effects<Message>,
     ) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Stage::Reading { read_id, responders, seen } = &mut task.stage else { return };
-        if number.round != *read_id || responders.contains(&from) {
+        if response_ballot.round != *read_id || responders.contains(&from) {
             return;
         }
         responders.push(from);
@@ -176,7 +183,7 @@ impl Registers {
         if is_known {
             let state = seen.clone().map(|seen| seen.state).unwrap_or_default();
             let answer = Answer { changed: false, version: state.version, value: state.value };
-            self.done(key, answer, effects);
+            self.complete_first(key, answer, effects);
         }
     }
 
@@ -192,7 +199,7 @@ impl Registers {
         let Some(after) = self.promise(key, ballot, effects) else { return };
         let highest = self.cells.get(key).and_then(|cell| cell.accepted.clone());
         if let Some(task) = self.tasks.get_mut(key) {
-            task.begun = Some(self.now);
+            task.ballot_started_at = Some(self.now);
             task.stage = Stage::Preparing { ballot, promised: Vec::new(), highest };
         }
         self.send_to_others(key, ballot, &Body::Prepare, after, effects);
@@ -202,19 +209,19 @@ impl Registers {
         &mut self,
         from: NodeId,
         key: &Bytes,
-        number: Generation,
-        theirs: Option<Accepted>,
+        response_ballot: Generation,
+        remote: Option<Accepted>,
         effects: &mut Effects<Message>,
     ) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Stage::Preparing { ballot, promised, highest } = &mut task.stage else { return };
-        if number != *ballot || promised.contains(&from) {
+        if response_ballot != *ballot || promised.contains(&from) {
             return;
         }
         promised.push(from);
         let ballot_of = |accepted: &Option<Accepted>| accepted.as_ref().map(|accepted| accepted.ballot);
-        if ballot_of(&theirs) > ballot_of(highest) {
-            *highest = theirs;
+        if ballot_of(&remote) > ballot_of(highest) {
+            *highest = remote;
         }
         self.count_promises(key, effects);
     }
@@ -223,11 +230,11 @@ impl Registers {
     /// This member durably accepts the state before sending it. So if another member loses its disk, this member can restore what that
     /// member had accepted.
     fn count_promises(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
-        let own = !self.unsynced.contains_key(key);
+        let is_own_durable = !self.unsynced.contains_key(key);
         let (node, retry_at) = (self.node, self.now + self.timeouts.retry_after);
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Stage::Preparing { ballot, promised, highest } = &task.stage else { return };
-        let holds = |voter| if voter == node { own } else { promised.contains(&voter) };
+        let holds = |voter| if voter == node { is_own_durable } else { promised.contains(&voter) };
         let Some(request) = task.requests.first_mut().filter(|_| self.membership.quorum_holds(holds)) else {
             return;
         };
@@ -235,12 +242,12 @@ impl Registers {
         let ballot = *ballot;
         let applied = state.apply(&request.change, request.change_id, request.again, node);
         let Ok((state, answer)) = applied else {
-            return self.end_first(key, RequestOutcome::Forgotten, effects);
+            return self.finish_first(key, RequestOutcome::Forgotten, effects);
         };
         let mut is_answered = false; // respond only once a quorum has accepted the state
         is_answered |= mutated("paxos/register-answered-unfinished") && !answer.changed;
         if is_answered {
-            return self.done(key, answer, effects);
+            return self.complete_first(key, answer, effects);
         }
         request.proposed |= answer.changed;
         task.due = retry_at;
@@ -259,12 +266,12 @@ impl Registers {
         &mut self,
         from: NodeId,
         key: &Bytes,
-        number: Generation,
+        response_ballot: Generation,
         effects: &mut Effects<Message>,
     ) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Stage::Accepting { ballot, accepted, .. } = &mut task.stage else { return };
-        if number == *ballot && !accepted.contains(&from) {
+        if response_ballot == *ballot && !accepted.contains(&from) {
             accepted.push(from);
             self.count_acceptances(key, effects);
         }
@@ -289,21 +296,21 @@ impl Registers {
         let Stage::Accepting { accepted, answer, .. } = &task.stage else { return };
         if self.membership.quorum_holds(|voter| accepted.contains(&voter)) {
             let answer = answer.clone();
-            self.done(key, answer, effects);
+            self.complete_first(key, answer, effects);
         }
     }
 
     /// Completes the first request with `answer`, and starts the next request.
-    fn done(&mut self, key: &Bytes, answer: Answer, effects: &mut Effects<Message>) {
-        self.end_first(key, RequestOutcome::Done(answer), effects);
+    fn complete_first(&mut self, key: &Bytes, answer: Answer, effects: &mut Effects<Message>) {
+        self.finish_first(key, RequestOutcome::Done(answer), effects);
     }
 
     /// Finishes the first request with the given outcome, and starts the next request.
-    fn end_first(&mut self, key: &Bytes, outcome: RequestOutcome, effects: &mut Effects<Message>) {
+    fn finish_first(&mut self, key: &Bytes, outcome: RequestOutcome, effects: &mut Effects<Message>) {
         let Some(task) = self.tasks.get_mut(key) else { return };
-        (task.stage, task.due, task.lost) = (Stage::Idle, self.now, false);
-        if let Some(begun) = task.begun.take() {
-            self.backoff.record_latency(self.now.since(begun));
+        (task.stage, task.due, task.is_preempted) = (Stage::Idle, self.now, false);
+        if let Some(ballot_started_at) = task.ballot_started_at.take() {
+            self.backoff.record_latency(self.now.since(ballot_started_at));
         }
         if !task.requests.is_empty() {
             let request = task.requests.remove(0);
@@ -312,10 +319,10 @@ impl Registers {
         self.proceed(key, effects);
     }
 
-    pub(super) fn on_nack(&mut self, key: &Bytes, number: Generation, promised: Generation) {
+    pub(super) fn on_nack(&mut self, key: &Bytes, response_ballot: Generation, promised: Generation) {
         if let Some(task) = self.tasks.get_mut(key) {
             task.round_seen = task.round_seen.max(promised.round);
-            if task.ballot() == Some(number) && promised > number {
+            if task.ballot() == Some(response_ballot) && promised > response_ballot {
                 self.back_off_for(promised.node, key);
             }
         }
@@ -325,9 +332,9 @@ impl Registers {
     /// has started a ballot, the backoff restarts.
     pub(super) fn on_promise_raised(&mut self, key: &Bytes, before: Generation, ballot: Generation) {
         let Some(task) = self.tasks.get(key) else { return };
-        let waits = matches!(task.stage, Stage::Idle) && task.lost;
-        let passed_over = waits && ![before.node, self.node].contains(&ballot.node);
-        if passed_over || task.ballot().is_some_and(|own| own < ballot) {
+        let is_backing_off = matches!(task.stage, Stage::Idle) && task.is_preempted;
+        let is_overtaken = is_backing_off && ![before.node, self.node].contains(&ballot.node);
+        if is_overtaken || task.ballot().is_some_and(|own_ballot| own_ballot < ballot) {
             self.back_off_for(ballot.node, key);
         }
     }
@@ -335,8 +342,12 @@ impl Registers {
     /// Ends the attempt, and backs off in favour of `member`.
     fn back_off_for(&mut self, member: NodeId, key: &Bytes) {
         let Some(task) = self.tasks.get_mut(key) else { return };
-        (task.stage, task.lost) = (Stage::Idle, true);
-        self.backoff.record_latency(task.begun.take().map_or(Duration::ZERO, |begun| self.now.since(begun)));
+        (task.stage, task.is_preempted) = (Stage::Idle, true);
+        self.backoff.record_latency(
+            task.ballot_started_at
+                .take()
+                .map_or(Duration::ZERO, |ballot_started_at| self.now.since(ballot_started_at)),
+        );
         task.due = self.now + self.backoff.wait(&self.membership, member, self.node, &mut self.prng);
     }
 
@@ -344,9 +355,9 @@ impl Registers {
     pub(super) fn expire(&mut self, key: &Bytes) {
         let now = self.now;
         let Some(task) = self.tasks.get_mut(key) else { return };
-        let begun = task.requests.first().map(|first| first.id);
+        let first_id = task.requests.first().map(|first| first.id);
         for late in task.requests.extract_if(.., |request| request.expires <= now) {
-            if Some(late.id) == begun {
+            if Some(late.id) == first_id {
                 // Any member may still finish what was proposed for this request.
                 (task.stage, task.due) = (Stage::Idle, now);
             }
@@ -359,7 +370,7 @@ impl Registers {
 
     /// Retransmits the messages of the attempt in progress, or starts the next attempt.
     pub(super) fn on_due(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
-        let waits = self.unsynced.contains_key(key);
+        let is_write_pending = self.unsynced.contains_key(key);
         let retry_at = self.now + self.timeouts.retry_after;
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.due <= self.now) else { return };
         let (ballot, body) = match &task.stage {
@@ -367,14 +378,14 @@ impl Registers {
             Stage::Reading { .. } => return self.begin_quorum_read(key, effects),
             Stage::Preparing { ballot, .. } => (*ballot, Body::Prepare),
             Stage::Accepting { ballot, .. } => {
-                let held = self.cells.get(key).and_then(|cell| cell.accepted.as_ref());
-                let Some(state) = held.map(|held| held.state.clone()) else { return };
+                let accepted = self.cells.get(key).and_then(|cell| cell.accepted.as_ref());
+                let Some(state) = accepted.map(|accepted| accepted.state.clone()) else { return };
                 (*ballot, Body::Accept(state))
             }
         };
         task.due = retry_at;
         // While the write is pending, the original message is still held back.
-        if !waits {
+        if !is_write_pending {
             self.send_to_others(key, ballot, &body, After::Now, effects);
         }
     }

@@ -32,7 +32,7 @@ use super::{Body, Message, Registers};
 #[derive(Clone, Default, Debug)]
 pub(super) struct TransferProgress {
     /// The store ids that the sender has recorded for the members, including its own.
-    keepers: Vec<(NodeId, StoreId)>,
+    stores: Vec<(NodeId, StoreId)>,
     /// The first key that has not arrived yet.
     next: Bytes,
     done: bool,
@@ -48,8 +48,8 @@ impl TransferProgress {
         progress.map(|progress| progress.next.clone()).unwrap_or_default()
     }
 
-    pub(super) fn keepers(&self) -> impl Iterator<Item = (NodeId, StoreId)> + '_ {
-        self.keepers.iter().copied()
+    pub(super) fn stores(&self) -> impl Iterator<Item = (NodeId, StoreId)> + '_ {
+        self.stores.iter().copied()
     }
 }
 
@@ -60,9 +60,9 @@ impl Registers {
     /// Starts a rejoin with a sequence number above `newest`, the newest rejoin that the other members know of.
     pub(super) fn begin_rejoin(&mut self, newest: u64, effects: &mut Effects<Message>) {
         self.admission.stage = Stage::Rejoining(BTreeMap::new());
-        self.admission.number = newest.saturating_add(1);
+        self.admission.rejoin_number = newest.saturating_add(1);
         self.write_stage(effects);
-        self.admission.ask_at = self.now;
+        self.admission.retry_at = self.now;
         self.retry_admission(effects);
     }
 
@@ -79,9 +79,9 @@ impl Registers {
             return;
         }
         let known = self.membership.store(from);
-        if number > self.admission.number {
+        if number > self.admission.rejoin_number {
             let Ok(members) = self.membership.clone().with_store(from, store) else { return };
-            (self.membership, self.admission.number) = (members, number);
+            (self.membership, self.admission.rejoin_number) = (members, number);
             self.write_members(effects);
             if known != Some(store) {
                 self.on_disk_replaced(from, store, known, effects);
@@ -90,9 +90,9 @@ impl Registers {
             return self.send_known(from, store, effects);
         }
         let others = self.membership.voters().iter().filter(|member| **member != from);
-        let keepers = others.filter_map(|member| Some((*member, self.membership.store(*member)?))).collect();
+        let stores = others.filter_map(|member| Some((*member, self.membership.store(*member)?))).collect();
         let (ballot, cells) = (Generation::new(number, from), self.cells_from(&key));
-        let body = Body::Supply { asked: store, keepers, cells };
+        let body = Body::Supply { asked: store, keepers: stores, cells };
         effects.send(from, After::Durable(effects.newest_write()), Message { key, ballot, body });
     }
 
@@ -131,17 +131,17 @@ impl Registers {
         from: NodeId,
         number: u64,
         key: Bytes,
-        keepers: Vec<(NodeId, StoreId)>,
+        stores: Vec<(NodeId, StoreId)>,
         cells: Vec<(Bytes, Cell)>,
         effects: &mut Effects<Message>,
     ) {
         let Stage::Rejoining(transfers) = &mut self.admission.stage else { return };
-        if number != self.admission.number {
+        if number != self.admission.rejoin_number {
             return;
         }
-        let differs = |(node, store)| keepers.iter().any(|known| known.0 == node && known.1 != store);
+        let differs = |(node, store)| stores.iter().any(|known| known.0 == node && known.1 != store);
         let before = transfers.len();
-        transfers.retain(|_, progress| !progress.keepers().any(differs));
+        transfers.retain(|_, progress| !progress.stores().any(differs));
         if transfers.len() < before {
             transfers.remove(&from); // one of the senders was replaced, so both are asked again
             return;
@@ -150,21 +150,21 @@ impl Registers {
         if progress.done || progress.next != key {
             return;
         }
-        progress.keepers = keepers;
+        progress.stores = stores;
         match cells.last() {
             Some((last, _)) => progress.next = [last, &[0][..]].concat().into(),
             None => progress.done = true,
         }
         let is_done = progress.done;
-        for (key, theirs) in cells {
+        for (key, remote) in cells {
             let cell = self.cells.entry(key.clone()).or_default();
-            if cell.merge(theirs) {
+            if cell.merge(remote) {
                 let seq = self.journal.write(&key, cell, effects);
                 self.unsynced.insert(key, seq);
             }
         }
         if !is_done {
-            self.ask(from, effects);
+            self.send_admission_request(from, effects);
         }
         self.advance_stage(effects);
     }

@@ -15,12 +15,12 @@ pub struct State {
     /// The value; `None` before the first write and after a deletion.
     pub value: Option<Bytes>,
     /// The newest changes that took effect, and the newest change of each member, oldest first. Used to deduplicate retries.
-    recent: Vec<Recent>,
+    recent: Vec<RecentChange>,
 }
 
 /// A change that took effect.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Recent {
+struct RecentChange {
     id: ChangeId,
     /// The version that the change produced.
     version: u64,
@@ -80,19 +80,19 @@ pub struct Answer {
 
 impl State {
     /// Applies a change that member `by` proposes, and returns the new state and the response. A change that already took effect is not
-    /// applied again. Fails if the change is a retry (`again`) whose first outcome is no longer recorded.
+    /// applied again. Fails if the change is a retry (`is_retry`) whose first outcome is no longer recorded.
     pub(super) fn apply(
         mut self,
         change: &Change,
         id: ChangeId,
-        again: bool,
+        is_retry: bool,
         by: NodeId,
     ) -> Result<(Self, Answer), Forgotten> {
         if let Some(known) = self.recent.iter().find(|known| known.id == id) {
             let answer = Answer { changed: true, version: known.version, value: self.value.clone() };
             return Ok((self, answer));
         }
-        if again && change.target_version().is_some_and(|version| self.has_forgotten(version)) {
+        if is_retry && change.target_version().is_some_and(|version| self.has_forgotten(version)) {
             return Err(Forgotten);
         }
         let value = match change {
@@ -108,7 +108,7 @@ impl State {
         if let Some(value) = value {
             self.value = value;
             self.version += 1;
-            self.remember(Recent { id, version: self.version, by });
+            self.remember(RecentChange { id, version: self.version, by });
         }
         let answer = Answer { changed, version: self.version, value: self.value.clone() };
         Ok((self, answer))
@@ -116,12 +116,12 @@ impl State {
 
     /// Records a change for deduplication. A member executes the changes of a register one at a time. So keeping each member's newest change
     /// is enough for a member to recognise its own change after another member has finished it.
-    fn remember(&mut self, change: Recent) {
+    fn remember(&mut self, change: RecentChange) {
         self.recent.push(change);
         if self.recent.len() > RECENT_CHANGES_MAX {
-            let newer_by_the_same =
+            let has_newer_by_same_member =
                 |at: usize| self.recent[at + 1..].iter().any(|it| it.by == self.recent[at].by);
-            if let Some(at) = (0..self.recent.len()).find(|at| newer_by_the_same(*at)) {
+            if let Some(at) = (0..self.recent.len()).find(|at| has_newer_by_same_member(*at)) {
                 self.recent.remove(at);
             }
         }
@@ -134,7 +134,7 @@ impl State {
 }
 
 wire!(ChangeId { 0 });
-wire!(Recent { id, version, by });
+wire!(RecentChange { id, version, by });
 
 impl Wire for State {
     fn put(&self, out: &mut BytesMut) {
@@ -150,7 +150,7 @@ impl Wire for State {
         if count > RECENT_CHANGES_MAX + Membership::MEMBERS_MAX {
             return Err(MessageError("the register state lists too many recent changes"));
         }
-        let recent = (0..count).map(|_| Recent::take(from)).collect::<Result<_, _>>()?;
+        let recent = (0..count).map(|_| RecentChange::take(from)).collect::<Result<_, _>>()?;
         Ok(Self { version, value, recent })
     }
 }

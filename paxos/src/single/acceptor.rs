@@ -43,7 +43,7 @@ impl Paxos {
         effects: &mut Effects<Message>,
     ) {
         let [entry] = entries else { return };
-        if ballot.node != from || entry.generation != ballot || !is_placed(entry) {
+        if ballot.node != from || entry.generation != ballot || !is_valid_proposal(entry) {
             return; // read from the proposer's log before the proposer proposed in this slot; treat as lost
         }
         let slot = entry.index;
@@ -77,7 +77,7 @@ impl Paxos {
         if self.attempt.take().is_some() || (self.own_proposal.is_some() && ballot.node != self.node) {
             self.back_off_for(ballot.node);
         }
-        self.held = None;
+        self.held_ballot = None;
         self.acceptor.promise(ballot, self.timers.now, &mut self.log, effects);
     }
 
@@ -88,6 +88,6 @@ impl Paxos {
 }
 
 /// Returns true if a correct member could have proposed `entry`. This engine never proposes memberships.
-pub(super) fn is_placed(entry: &Entry) -> bool {
+pub(super) fn is_valid_proposal(entry: &Entry) -> bool {
     entry.index > Index::ZERO && entry.index.0 < u64::MAX && entry.kind != EntryKind::Membership
 }

@@ -30,9 +30,12 @@ pub(super) fn check(paxos: &Paxos) -> u64 {
         invariants.hold(log.ballot_at(*slot).is_some(), "only accepted values have a proposal id");
     }
     check_quorums(paxos.quorums, &paxos.membership, &mut invariants);
-    if let Some(held) = &paxos.held {
-        invariants.hold(held.ballot.node == paxos.node, "a member holds ballots of its own");
-        invariants.hold(held.ballot == promised, "a ballot is held until a higher one is promised");
+    if let Some(held_ballot) = &paxos.held_ballot {
+        invariants.hold(held_ballot.ballot.node == paxos.node, "a member holds ballots of its own");
+        invariants.hold(
+            held_ballot.ballot == promised,
+            "a member holds its ballot only until it promises a higher ballot",
+        );
     }
     if let Some(attempt) = &paxos.attempt {
         check_attempt(paxos, attempt, &mut invariants);
@@ -48,7 +51,9 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, invariants: &mut Invariants) 
         "a proposer has promised its own ballot, and no higher one",
     );
     invariants.hold(*slot == paxos.commit.next(), "a proposal is for the first open slot");
-    let held = paxos.held.is_some_and(|held| held.ballot == *ballot && held.free_from > *slot);
+    let has_promises = paxos
+        .held_ballot
+        .is_some_and(|held_ballot| held_ballot.ballot == *ballot && held_ballot.free_from > *slot);
     let accepted = paxos.log.ballot_at(*slot);
     match stage {
         Stage::Preparing(promises) => {
@@ -56,21 +61,21 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, invariants: &mut Invariants) 
             for promise in promises {
                 invariants
                     .hold(promise.voter != paxos.node, "a proposer counts its own promise from its own disk");
-                invariants.hold(promise.accepted < *ballot, "what was accepted before is of a lower ballot");
+                invariants.hold(promise.accepted < *ballot, "a promise reports only values of lower ballots");
             }
         }
         Stage::Fetching(fetching) => {
-            invariants.hold(held, "phase 1 is over once a quorum has promised");
+            invariants.hold(has_promises, "phase 1 is over once a quorum has promised");
             invariants.hold(fetching.accepted < *ballot, "an adopted value is of a lower ballot");
-            invariants.hold(accepted < Some(*ballot), "nothing is proposed before its value is there");
+            invariants.hold(accepted < Some(*ballot), "nothing is proposed before the fetched value arrives");
         }
         Stage::Accepting(accepting) => {
             invariants.hold(accepted == Some(*ballot), "a proposer accepts what it proposes");
-            let named = paxos.proposal_ids.get(slot) == Some(&accepting.proposal);
-            invariants.hold(named, "the value proposed is the value accepted");
-            let own = accepting.acks.contains(&paxos.node);
+            let is_same_proposal = paxos.proposal_ids.get(slot) == Some(&accepting.proposal);
+            invariants.hold(is_same_proposal, "the value proposed is the value accepted");
+            let has_own_ack = accepting.acks.contains(&paxos.node);
             invariants.hold(
-                !(own && accepting.writing.is_some()),
+                !(has_own_ack && accepting.writing.is_some()),
                 "a proposer's own acceptance counts once it is durable",
             );
         }
@@ -81,17 +86,18 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, invariants: &mut Invariants) 
 pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
     let mut invariants = Invariants::default();
     before.chosen_state().check_step(&after.chosen_state(), &mut invariants);
-    let (own_proposal, still) = (before.own_proposal.as_ref(), after.own_proposal.as_ref());
+    let (own_proposal, own_proposal_after) = (before.own_proposal.as_ref(), after.own_proposal.as_ref());
     invariants.hold(
-        own_proposal.is_none() || own_proposal == still || before.commit < after.commit,
+        own_proposal.is_none() || own_proposal == own_proposal_after || before.commit < after.commit,
         "a member keeps its proposal until a value was chosen",
     );
     if let (Some(old), Some(new)) = (&before.attempt, &after.attempt)
         && (old.ballot, old.slot) == (new.ballot, new.slot)
         && let Stage::Accepting(proposed) = &old.stage
     {
-        let same = matches!(&new.stage, Stage::Accepting(now) if now.proposal == proposed.proposal);
-        invariants.hold(same, "a ballot proposes one value in a slot");
+        let is_same_proposal =
+            matches!(&new.stage, Stage::Accepting(now) if now.proposal == proposed.proposal);
+        invariants.hold(is_same_proposal, "a ballot proposes one value in a slot");
     }
     invariants.0
 }
@@ -123,26 +129,27 @@ fn check_responses(attempt: &Attempt, member: &Paxos, invariants: &mut Invariant
             );
         }
         Stage::Accepting(accepting) if accepting.acks.contains(&member.node) => {
-            let held = member.log.ballot_at(attempt.slot) >= Some(attempt.ballot);
+            let is_stored = member.log.ballot_at(attempt.slot) >= Some(attempt.ballot);
             invariants.hold(
-                held || member.log.compacted() >= attempt.slot,
-                "what was acknowledged is held, at that ballot or a higher one",
+                is_stored || member.log.compacted() >= attempt.slot,
+                "an acceptor keeps an acknowledged value at that ballot or higher",
             );
         }
         Stage::Fetching(_) | Stage::Accepting(_) => {}
     }
-    let theirs = member.log.of_ballot(attempt.slot.next(), attempt.ballot);
+    let unproposed = member.log.range_at_ballot(attempt.slot.next(), attempt.ballot);
     invariants
-        .hold(theirs.is_none(), "no member holds a value of a ballot that its proposer did not propose");
+        .hold(unproposed.is_none(), "no member holds a value of a ballot that its proposer did not propose");
 }
 
 /// Checks that a quorum holds the slot below the highest accepted slot. No member proposes in a slot before all lower slots are chosen.
 fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
     let last = members.iter().map(|member| member.log.last()).max().unwrap_or_default();
-    let Some(touched) = members.iter().find(|member| member.log.last() == last) else { return };
-    let complete = touched.membership.voters().iter().all(|id| members.iter().any(|it| it.node == *id));
+    let Some(furthest) = members.iter().find(|member| member.log.last() == last) else { return };
+    let has_all_members =
+        furthest.membership.voters().iter().all(|id| members.iter().any(|it| it.node == *id));
     let below = last.prev();
-    if !complete || below == Index::ZERO {
+    if !has_all_members || below == Index::ZERO {
         return;
     }
     let holds = |id| {
@@ -150,7 +157,7 @@ fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
         found.is_some_and(|member| member.commit >= below || member.log.ballot_at(below).is_some())
     };
     invariants.hold(
-        touched.quorums.holds(Phase::Two, &touched.membership, holds),
+        furthest.quorums.holds(Phase::Two, &furthest.membership, holds),
         "no value is accepted above a slot that is not chosen",
     );
 }

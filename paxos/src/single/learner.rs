@@ -3,7 +3,7 @@
 use consensus_api::mutation::mutated;
 use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
-use super::acceptor::is_placed;
+use super::acceptor::is_valid_proposal;
 use super::{Body, Message, Paxos, Won};
 use crate::log::{Ballots as _, are_chosen};
 
@@ -33,14 +33,15 @@ impl Paxos {
     /// at once. Any other member waits for the entries in flight.
     pub(super) fn on_peer_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
         self.learner.observe_commit(from, commit);
-        let waits = self.own_proposal.is_some() || self.attempt.is_some() || !self.reads.is_empty();
-        if waits && !self.learner.asked {
+        let has_pending_work =
+            self.own_proposal.is_some() || self.attempt.is_some() || !self.reads.is_empty();
+        if has_pending_work && !self.learner.is_request_in_flight {
             let source = self.learner.ask(self.commit);
-            self.ask(source, effects);
+            self.request_chosen(source, effects);
         }
     }
 
-    fn ask(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
+    fn request_chosen(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
         if let Some(source) = source {
             let body = Body::Ask { from: self.commit.next() };
             effects.send(source, After::Now, self.message(super::NO_BALLOT, body));
@@ -57,24 +58,24 @@ impl Paxos {
         entries: &[Entry],
         effects: &mut Effects<Message>,
     ) {
-        if !are_chosen(entries, ballot, commit) || !entries.iter().all(is_placed) {
+        if !are_chosen(entries, ballot, commit) || !entries.iter().all(is_valid_proposal) {
             return;
         }
-        self.learner.asked = false;
+        self.learner.is_request_in_flight = false;
         let before = self.commit;
         for entry in entries {
             if entry.index != self.commit.next() {
                 continue;
             }
             self.proposal_ids.insert(entry.index, entry.proposal);
-            if self.log.ballot_at(entry.index).is_none_or(|held| held < ballot) {
+            if self.log.ballot_at(entry.index).is_none_or(|accepted| accepted < ballot) {
                 self.promise(ballot, effects); // storing a value promises its ballot
                 self.accept(entry.clone(), effects);
             }
             self.commit_upto(entry.index, effects);
         }
         let source = self.learner.on_entries(from, commit, before, self.commit);
-        self.ask(source, effects);
+        self.request_chosen(source, effects);
     }
 
     /// Advances the commit index. All slots up to `index` must be chosen, and be in the log or in a snapshot. This member's own proposal
@@ -98,7 +99,7 @@ impl Paxos {
             self.attempt = None;
             self.timers.begun = None; // another member decided the slot, so this is no sample of this ballot's latency
         }
-        self.timers.finish = consensus_api::Time::MAX;
+        self.timers.finish_at = consensus_api::Time::MAX;
     }
 
     /// Sends this member's commit index to member `to`.
@@ -110,9 +111,9 @@ impl Paxos {
     /// Sends the commit index to all members, and requests chosen entries that were lost in transit.
     pub(super) fn exchange_status(&mut self, effects: &mut Effects<Message>) {
         self.timers.status_at = self.timers.now + self.timers.timing.heartbeat;
-        self.learner.asked = false; // the member that was asked may be down
+        self.learner.is_request_in_flight = false; // the member that was asked may be down
         let source = self.learner.catch_up(self.commit);
-        self.ask(source, effects);
+        self.request_chosen(source, effects);
         for member in self.others() {
             self.send_status(member, effects);
         }

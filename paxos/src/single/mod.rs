@@ -60,9 +60,11 @@ pub struct Paxos {
     /// This member's own proposal, until the member learns that it is chosen.
     own_proposal: Option<Entry>,
     attempt: Option<Attempt>,
-    held: Option<HeldBallot>,
-    /// This member's newest ballot that got values chosen, and the slots of those values.
-    won: (Generation, Won),
+    held_ballot: Option<HeldBallot>,
+    /// This member's newest ballot that got values chosen.
+    won_ballot: Generation,
+    /// The slots in which `won_ballot` got its values chosen.
+    won: Won,
     reads: Reads,
     /// Entries to send. A fetch request consists of the proposer's ballot, the slot, and the ballot at which the value was accepted.
     pending_sends: PendingSends<(Generation, Index, Generation)>,
@@ -101,11 +103,11 @@ impl Engine for Paxos {
                 self.on_own_durable(seq, effects);
             }
             Event::Applied(index) => {
-                assert!(index <= self.commit, "only what is committed is applied");
+                assert!(index <= self.commit, "only committed entries are applied");
                 self.applied = self.applied.max(index);
             }
-            Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.pending_sends.sent(sent.to)),
-            Event::Loaded { to } => self.pending_sends.of(to).loading = None, // this step requests the range again if it is still needed
+            Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.pending_sends.record_sent(sent.to)),
+            Event::Loaded { to } => self.pending_sends.get_or_insert(to).loading = None, // this step requests the range again if it is still needed
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
                 self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
@@ -209,8 +211,8 @@ impl Paxos {
             return;
         }
         // Ignore a member with different settings. It gets no response, so it never persists those settings.
-        let theirs = QuorumConfig { quorums: message.quorums, ..self.acceptor.quorum_config() };
-        match self.mismatched.check(from, theirs, self.acceptor.quorum_config(), &self.membership) {
+        let remote_config = QuorumConfig { quorums: message.quorums, ..self.acceptor.quorum_config() };
+        match self.mismatched.check(from, remote_config, self.acceptor.quorum_config(), &self.membership) {
             Ok(true) => {}
             Ok(false) => return,
             Err(problem) => return effects.fatal = Some(problem),
@@ -224,7 +226,7 @@ impl Paxos {
             }
             Body::Nack { promised } => self.on_nack(ballot, promised, effects),
             Body::Fetch { slot, accepted } => {
-                self.pending_sends.of(from).accepted = Some((ballot, slot, accepted));
+                self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot, accepted));
             }
             Body::Value { .. } => self.on_value(ballot, entries, effects),
             Body::Accept { won } => {
@@ -276,7 +278,7 @@ impl Paxos {
     }
 
     /// Returns all voters except this member.
-    fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
+    fn other_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.others().filter(|member| self.membership.is_voter(*member))
     }
 }
@@ -293,6 +295,15 @@ impl Hash for Paxos {
         } = self;
         (node, membership, quorums, acceptor, mismatched, log, commit, applied, proposal_ids).hash(state);
         (&self.learner, &self.own_proposal).hash(state);
-        (&self.attempt, &self.held, self.won, &self.reads, &self.pending_sends, &self.contacts).hash(state);
+        (
+            &self.attempt,
+            &self.held_ballot,
+            self.won_ballot,
+            self.won,
+            &self.reads,
+            &self.pending_sends,
+            &self.contacts,
+        )
+            .hash(state);
     }
 }

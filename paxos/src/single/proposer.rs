@@ -9,7 +9,7 @@ use consensus_api::{
     WriteSeq,
 };
 
-use super::acceptor::is_placed;
+use super::acceptor::is_valid_proposal;
 use super::{Body, Message, Paxos, Won};
 use crate::log::Ballots as _;
 use crate::quorum::Phase;
@@ -94,7 +94,7 @@ impl Paxos {
         } else if self.own_proposal.is_some() {
             Some(self.timers.not_before)
         } else if self.is_left_open() {
-            Some(self.timers.not_before.max(self.timers.finish))
+            Some(self.timers.not_before.max(self.timers.finish_at))
         } else {
             None
         }
@@ -108,23 +108,23 @@ impl Paxos {
     /// Starts an attempt in the first open slot, if an attempt is due. Skips phase 1 if this member's promised ballot covers the slot.
     pub(super) fn propose_if_due(&mut self, effects: &mut Effects<Message>) {
         if !self.is_left_open() {
-            self.timers.finish = Time::MAX;
-        } else if self.timers.finish == Time::MAX {
-            self.timers.draw_finish(!self.reads.is_empty());
+            self.timers.finish_at = Time::MAX;
+        } else if self.timers.finish_at == Time::MAX {
+            self.timers.schedule_finish(!self.reads.is_empty());
         }
         if self.attempt_due().is_none_or(|due| due > self.timers.now) {
             return;
         }
         let slot = self.commit.next();
         self.timers.retry = self.timers.now + self.timers.timing.heartbeat;
-        match self.held {
+        match self.held_ballot {
             Some(HeldBallot { ballot, free_from }) if slot >= free_from => {
                 let value = self.own_value();
-                self.begin(ballot, slot);
+                self.begin_attempt(ballot, slot);
                 self.propose(value, effects);
             }
             Some(HeldBallot { ballot, .. }) => {
-                self.begin(ballot, slot);
+                self.begin_attempt(ballot, slot);
                 self.ask_for_promises(effects);
             }
             None => {
@@ -134,13 +134,13 @@ impl Paxos {
                 };
                 self.promise(ballot, effects);
                 self.timers.begin_ballot();
-                self.begin(ballot, slot);
+                self.begin_attempt(ballot, slot);
                 self.ask_for_promises(effects);
             }
         }
     }
 
-    fn begin(&mut self, ballot: Generation, slot: Index) {
+    fn begin_attempt(&mut self, ballot: Generation, slot: Index) {
         self.attempt = Some(Attempt { ballot, slot, stage: Stage::Preparing(Vec::new()) });
     }
 
@@ -155,7 +155,9 @@ impl Paxos {
         let Some(Attempt { ballot, slot, stage: Stage::Preparing(promises) }) = &self.attempt else { return };
         let message = self.message(*ballot, Body::Prepare { slot: *slot });
         let after = self.acceptor.unsynced().map_or(After::Now, After::Durable);
-        for voter in self.voters().filter(|voter| !promises.iter().any(|promise| promise.voter == *voter)) {
+        for voter in
+            self.other_voters().filter(|voter| !promises.iter().any(|promise| promise.voter == *voter))
+        {
             effects.send(voter, after, message);
         }
         self.count_promises(effects);
@@ -187,19 +189,19 @@ impl Paxos {
         let (ballot, slot) = (*ballot, *slot);
         let own_is_durable = self.acceptor.unsynced().is_none();
         let promised = |voter| {
-            let theirs = promises.iter().any(|promise| promise.voter == voter);
-            if voter == self.node { own_is_durable } else { theirs }
+            let has_promised = promises.iter().any(|promise| promise.voter == voter);
+            if voter == self.node { own_is_durable } else { has_promised }
         };
         if !self.quorums.holds(Phase::One, &self.membership, promised) {
             return;
         }
         let accepted = self.log.ballot_at(slot).unwrap_or_default();
-        let own = Promised { voter: self.node, accepted, last: self.log.last() };
-        let all = || promises.iter().copied().chain([own]);
+        let own_promise = Promised { voter: self.node, accepted, last: self.log.last() };
+        let all = || promises.iter().copied().chain([own_promise]);
         let last = all().map(|promise| promise.last).fold(slot, Index::max);
         let highest =
-            all().max_by_key(|promise| (promise.accepted, promise.voter == self.node)).unwrap_or(own);
-        self.held = Some(HeldBallot { ballot, free_from: last.next() });
+            all().max_by_key(|promise| (promise.accepted, promise.voter == self.node)).unwrap_or(own_promise);
+        self.held_ballot = Some(HeldBallot { ballot, free_from: last.next() });
         let mut is_free = highest.accepted == super::NO_BALLOT;
         is_free |= mutated("paxos/single-nothing-adopted");
         if is_free {
@@ -207,7 +209,7 @@ impl Paxos {
             return self.propose(value, effects);
         }
         let fetching = Fetching { from: highest.voter, accepted: highest.accepted, tries: 0 };
-        self.begin(ballot, slot);
+        self.begin_attempt(ballot, slot);
         if let Some(attempt) = &mut self.attempt {
             attempt.stage = Stage::Fetching(fetching);
         }
@@ -224,10 +226,10 @@ impl Paxos {
         if tries > FETCHES_MAX {
             // The value's holder does not respond. The other members may decide without it, which needs phase 1 at a new ballot.
             self.attempt = None;
-            self.held = None;
+            self.held_ballot = None;
             self.back_off_for(from);
         } else if from == self.node {
-            self.pending_sends.of(from).accepted = Some((ballot, slot, accepted));
+            self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot, accepted));
         } else {
             effects.send(from, After::Now, self.message(ballot, Body::Fetch { slot, accepted }));
         }
@@ -241,7 +243,7 @@ impl Paxos {
             return;
         };
         let [entry] = entries else { return };
-        if entry.index == *slot && entry.generation == fetching.accepted && is_placed(entry) {
+        if entry.index == *slot && entry.generation == fetching.accepted && is_valid_proposal(entry) {
             self.propose(entry.clone(), effects);
         }
     }
@@ -262,7 +264,7 @@ impl Paxos {
     /// Queues the proposal for all other members, including learners.
     fn queue_proposal(&mut self) {
         let others: Vec<NodeId> = self.others().collect();
-        others.into_iter().for_each(|member| self.pending_sends.of(member).proposed = true);
+        others.into_iter().for_each(|member| self.pending_sends.get_or_insert(member).proposed = true);
     }
 
     /// Records that a voter has durably accepted this ballot's proposal in `slot`.
@@ -307,12 +309,12 @@ impl Paxos {
         let (ballot, slot) = (*ballot, *slot);
         let before = self.won_at(ballot);
         let first = if before.last.next() == slot { before.first.max(Index(1)) } else { slot };
-        self.won = (ballot, Won { first, last: slot });
-        self.timers.succeeded();
+        (self.won_ballot, self.won) = (ballot, Won { first, last: slot });
+        self.timers.record_success();
         self.commit_upto(slot, effects);
         // Finish higher slots that an earlier incarnation or another member left open at once, instead of one slot per timeout.
-        self.timers.finish = self.timers.now;
-        let message = self.message(ballot, Body::Chosen { won: self.won.1 });
+        self.timers.finish_at = self.timers.now;
+        let message = self.message(ballot, Body::Chosen { won: self.won });
         for member in self.others() {
             effects.send(member, After::Now, message);
         }
@@ -320,7 +322,7 @@ impl Paxos {
 
     /// Returns the slots in which the values of `ballot` were chosen so far.
     pub(super) fn won_at(&self, ballot: Generation) -> Won {
-        if self.won.0 == ballot { self.won.1 } else { Won::default() }
+        if self.won_ballot == ballot { self.won } else { Won::default() }
     }
 
     /// Ends the attempt because another member has promised a higher ballot. After a backoff, the next attempt starts phase 1 with a ballot
@@ -335,8 +337,8 @@ impl Paxos {
             effects.fatal = Some(problem);
             return;
         }
-        if promised > ballot && self.held.is_some_and(|held| held.ballot == ballot) {
-            self.held = None;
+        if promised > ballot && self.held_ballot.is_some_and(|held_ballot| held_ballot.ballot == ballot) {
+            self.held_ballot = None;
         }
         if promised > ballot && self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == ballot) {
             self.attempt = None;

@@ -66,8 +66,8 @@ impl Reads {
     /// Returns the arrival time of the oldest pending read.
     fn oldest(&self) -> Option<Time> {
         let polling = self.polling.iter().flat_map(|poll| &poll.reads);
-        let asked = polling.chain(&self.queued).map(|(_, since)| since.0);
-        asked.chain(self.waiting.iter().map(|(.., since)| since.0)).min()
+        let unconfirmed = polling.chain(&self.queued).map(|(_, since)| since.0);
+        unconfirmed.chain(self.waiting.iter().map(|(.., since)| since.0)).min()
     }
 }
 
@@ -95,7 +95,7 @@ impl Paxos {
     pub(super) fn poll_again(&mut self, effects: &mut Effects<Message>) {
         let Some(poll) = &self.reads.polling else { return };
         let message = self.message(super::NO_BALLOT, Body::Poll { round: self.reads.round() });
-        for voter in self.voters().filter(|voter| !poll.responders.contains(voter)) {
+        for voter in self.other_voters().filter(|voter| !poll.responders.contains(voter)) {
             effects.send(voter, After::Now, message);
         }
     }
@@ -140,7 +140,7 @@ impl Paxos {
         let Some(Poll { reads, last, .. }) = self.reads.polling.take() else { return };
         self.reads.waiting.extend(reads.into_iter().map(|(id, since)| (last, id, since)));
         if last > self.commit {
-            self.timers.draw_finish(true);
+            self.timers.schedule_finish(true);
         }
         self.begin_poll(effects);
     }
@@ -165,8 +165,8 @@ impl Paxos {
         }
         let reads = &mut self.reads;
         let polled = reads.polling.take().map(|poll| poll.reads).unwrap_or_default();
-        let asked = polled.into_iter().chain(reads.queued.drain(..)).map(|(id, _)| id);
+        let unconfirmed = polled.into_iter().chain(reads.queued.drain(..)).map(|(id, _)| id);
         let waiting = reads.waiting.drain(..).map(|(_, id, _)| id);
-        effects.reads.extend(asked.chain(waiting).map(|id| (id, Err(Refusal::NotLeader))));
+        effects.reads.extend(unconfirmed.chain(waiting).map(|id| (id, Err(Refusal::NotLeader))));
     }
 }

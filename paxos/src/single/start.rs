@@ -10,7 +10,7 @@ use super::{Paxos, PaxosConfig, Won};
 use crate::chosen::{Learner, PendingSends};
 use crate::quorum::Quorums;
 use crate::quorum_config::{Mismatched, QuorumConfig};
-use crate::start::{acceptor_of, chosen_in, refuse};
+use crate::start::{recover_acceptor, recover_commit, refuse};
 
 /// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but its promise is kept.
 pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result<Paxos, StartError> {
@@ -19,8 +19,8 @@ pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result
     flow.check()?;
     options.check()?;
     let quorums = Quorums::of(options.phase_1_quorum, options.phase_2_quorum)?;
-    let acceptor = acceptor_of(node, summary, QuorumConfig { window: 0, quorums })?;
-    let commit = chosen_in(summary);
+    let acceptor = recover_acceptor(node, summary, QuorumConfig { window: 0, quorums })?;
+    let commit = recover_commit(summary);
     let log = TrackedLog::recover(summary.clone(), commit);
     let membership =
         log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
@@ -41,8 +41,9 @@ pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result
         learner: Learner::default(),
         own_proposal: None,
         attempt: None,
-        held: None,
-        won: (Generation::ZERO, Won::default()),
+        held_ballot: None,
+        won_ballot: Generation::ZERO,
+        won: Won::default(),
         reads,
         pending_sends: PendingSends::default(),
         contacts: BTreeMap::new(),

@@ -20,7 +20,7 @@ pub(super) struct Timers {
     /// End of the backoff. No attempt starts earlier.
     pub(super) not_before: Time,
     /// Time at which to finish a slot that another member left open. [`Time::MAX`] if there is no such slot.
-    pub(super) finish: Time,
+    pub(super) finish_at: Time,
     /// Start time of this member's ballot, until the ballot gets a value chosen.
     pub(super) begun: Option<Time>,
     backoff: BallotBackoff,
@@ -36,7 +36,7 @@ impl Timers {
             status_at: now,
             retry: now,
             not_before: now,
-            finish: Time::MAX,
+            finish_at: Time::MAX,
             begun: None,
             backoff,
             prng,
@@ -53,7 +53,7 @@ impl Timers {
     }
 
     /// Records that this member's ballot got a value chosen, and ends the backoff.
-    pub(super) fn succeeded(&mut self) {
+    pub(super) fn record_success(&mut self) {
         if let Some(begun) = self.begun.take() {
             self.backoff.record_latency(self.now.since(begun));
         }
@@ -62,14 +62,14 @@ impl Timers {
 
     /// Draws the random delay before this member finishes another member's open slot. The delay is shorter if `is_needed`, when a local
     /// request waits for the slot.
-    pub(super) fn draw_finish(&mut self, is_needed: bool) {
+    pub(super) fn schedule_finish(&mut self, is_needed: bool) {
         let timing = self.timing;
         let wait = if is_needed {
             self.prng.between(timing.heartbeat / 4, timing.heartbeat)
         } else {
             self.prng.between(timing.election_timeout_min, timing.election_timeout_max)
         };
-        self.finish = self.finish.min(self.now + wait);
+        self.finish_at = self.finish_at.min(self.now + wait);
     }
 }
 

@@ -54,7 +54,7 @@ fn acceptance_is_sent_only_once_durable_and_survives_restart() {
     assert_eq!(cluster.take(is_accepted).len(), 1);
     cluster.restart(1);
     assert_eq!(cluster.held(1, 1), Some(&entry));
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "what was accepted was promised");
+    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "accepting a ballot promises it");
 }
 
 /// caspaxos-kv PR #11: an acceptor must order ballots of the same round by node id.
@@ -102,7 +102,7 @@ fn accept_at_higher_ballot_raises_promise() {
 fn node_seeing_unknown_own_ballot_stops() {
     let mut cluster = Cluster::new(3);
     cluster.inject(2, 1, ballot(0, 1), Body::Nack { promised: ballot(1, 1) }, &[]);
-    let cause = cluster.member(1).fatal.clone().expect("it stops");
+    let cause = cluster.member(1).fatal.clone().expect("the engine stops");
     assert!(cause.contains("has no record of it"), "{cause}");
     assert_eq!(cluster.engine(1).standing().generation, Generation::ZERO);
 }

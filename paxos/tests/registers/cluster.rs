@@ -24,12 +24,22 @@ pub(crate) struct Operation {
     pub(crate) ended: Option<(u64, RequestOutcome)>,
 }
 
+/// A message in flight.
+#[derive(Clone)]
+pub(crate) struct Packet {
+    pub(crate) from: NodeId,
+    pub(crate) to: NodeId,
+    pub(crate) message: Message,
+    /// The sender's disk.
+    pub(crate) store: StoreId,
+}
+
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     /// Number of starts of each member.
     incarnations: Vec<u64>,
-    /// The packets in flight: sender, receiver, message and the sender's disk.
-    pub(crate) packets: Vec<(NodeId, NodeId, Message, StoreId)>,
+    /// The packets in flight.
+    pub(crate) packets: Vec<Packet>,
     pub(crate) history: Vec<Operation>,
     /// The logical clock of the history.
     pub(crate) clock: u64,
@@ -76,7 +86,7 @@ impl Cluster {
         let incarnation = self.incarnations[node];
         self.clock += 1;
         let at = self.clock;
-        let again = self.history.iter().any(|it| it.change_id == change_id);
+        let again = self.history.iter().any(|operation| operation.change_id == change_id);
         self.history.push(Operation {
             key: key.clone(),
             change_id,
@@ -99,14 +109,22 @@ impl Cluster {
         self.clock += 1;
         let member = &mut self.members[node];
         for outgoing in member.execute_effects() {
-            self.packets.push((NodeId(node as u64 + 1), outgoing.to, outgoing.message, member.store));
+            let from = NodeId(node as u64 + 1);
+            self.packets.push(Packet {
+                from,
+                to: outgoing.to,
+                message: outgoing.message,
+                store: member.store,
+            });
         }
         for (RequestId(request), outcome) in member.core.take_outcomes() {
-            let asked = &mut self.history[request as usize];
+            let operation = &mut self.history[request as usize];
             assert!(
-                asked.ended.is_none() && asked.node == node && asked.incarnation == self.incarnations[node]
+                operation.ended.is_none()
+                    && operation.node == node
+                    && operation.incarnation == self.incarnations[node]
             );
-            asked.ended = Some((self.clock, outcome));
+            operation.ended = Some((self.clock, outcome));
         }
     }
 
@@ -125,7 +143,7 @@ impl Cluster {
 
     /// Returns true if a packet in flight matches the predicate.
     pub(crate) fn is_in_flight(&self, matches: impl Fn(&Body) -> bool) -> bool {
-        self.packets.iter().any(|packet| matches(&packet.2.body))
+        self.packets.iter().any(|packet| matches(&packet.message.body))
     }
 
     /// Returns true if every member can vote, and still could after a crash.
@@ -134,7 +152,7 @@ impl Cluster {
             |(_, batch): &(WriteSeq, Batch)| !batch.ops().iter().any(|op| matches!(op, Op::HardState(_)));
         self.members
             .iter()
-            .all(|it| it.core.non_voting_reason().is_none() && it.pending.iter().all(is_written))
+            .all(|member| member.core.non_voting_reason().is_none() && member.pending.iter().all(is_written))
     }
 
     /// Restarts a member under the same node id with a new, empty disk.
@@ -145,10 +163,10 @@ impl Cluster {
         self.crash(node);
     }
 
-    pub(crate) fn deliver(&mut self, (from, to, message, store): &(NodeId, NodeId, Message, StoreId)) {
+    pub(crate) fn deliver(&mut self, Packet { from, to, message, store }: &Packet) {
         let mut bytes = bytes::BytesMut::new();
         message.encode(&mut bytes);
-        let message = Message::decode(bytes.freeze()).expect("it was just encoded");
+        let message = Message::decode(bytes.freeze()).expect("an encoded message decodes");
         let node = to.0 as usize - 1;
         let member = &mut self.members[node];
         member.core.message(member.now, (*from, *store), message, &mut member.effects);
@@ -168,8 +186,9 @@ impl Cluster {
     /// Runs the cluster until every request of a current incarnation has finished.
     pub(crate) fn run(&mut self) {
         self.run_until(|cluster| {
-            let is_open =
-                |it: &Operation| it.ended.is_none() && it.incarnation == cluster.incarnations[it.node];
+            let is_open = |operation: &Operation| {
+                operation.ended.is_none() && operation.incarnation == cluster.incarnations[operation.node]
+            };
             !cluster.history.iter().any(is_open)
         });
     }
@@ -196,7 +215,7 @@ impl Cluster {
         time: impl Fn(u64) -> Duration,
     ) {
         for packet in std::mem::take(&mut self.packets) {
-            if gets_through(packet.0.0, packet.1.0, &packet.2.body) {
+            if gets_through(packet.from.0, packet.to.0, &packet.message.body) {
                 self.deliver(&packet);
             }
         }
@@ -239,32 +258,44 @@ impl Cluster {
     /// Asserts that the responses are linearizable. The version numbers give the order of the changes.
     pub(crate) fn check(&self) {
         let mut completed: BTreeMap<&Bytes, Vec<(&Operation, u64, &Answer)>> = BTreeMap::new();
-        for asked in &self.history {
-            if let Some((ended, RequestOutcome::Done(response))) = &asked.ended {
-                completed.entry(&asked.key).or_default().push((asked, *ended, response));
+        for operation in &self.history {
+            if let Some((ended, RequestOutcome::Done(response))) = &operation.ended {
+                completed.entry(&operation.key).or_default().push((operation, *ended, response));
             }
         }
         for completed in completed.values() {
-            let (mut makers, mut values) = (BTreeMap::new(), BTreeMap::new());
-            for (asked, ended, response) in completed {
+            let (mut change_by_version, mut values) = (BTreeMap::new(), BTreeMap::new());
+            for (operation, ended, response) in completed {
                 if response.changed {
-                    let maker = makers.entry(response.version).or_insert(asked.change_id);
-                    assert_eq!(*maker, asked.change_id, "two changes made version {}", response.version);
-                    let repeated = |it: &&(&Operation, u64, &Answer)| it.0.change_id == asked.change_id;
+                    let change_id_of_version =
+                        change_by_version.entry(response.version).or_insert(operation.change_id);
+                    assert_eq!(
+                        *change_id_of_version, operation.change_id,
+                        "two changes made version {}",
+                        response.version
+                    );
+                    let repeated =
+                        |(other, ..): &&(&Operation, u64, &Answer)| other.change_id == operation.change_id;
                     for (_, _, again) in completed.iter().filter(repeated) {
-                        assert!(!again.changed || again.version == response.version, "it took effect twice");
+                        assert!(
+                            !again.changed || again.version == response.version,
+                            "a change took effect twice"
+                        );
                     }
                 } else {
                     let value = values.entry(response.version).or_insert(&response.value);
                     assert_eq!(*value, &response.value, "version {} is two values", response.version);
                 }
-                for (later, _, theirs) in completed.iter().filter(|(later, ..)| later.at > *ended) {
+                for (later, _, later_response) in completed.iter().filter(|(later, ..)| later.at > *ended) {
                     // The response to a retry has the version of the earlier attempt.
-                    let earlier = |it: &Operation| it.change_id == later.change_id && it.at < later.at;
+                    let earlier = |operation: &Operation| {
+                        operation.change_id == later.change_id && operation.at < later.at
+                    };
                     let repeats = self.history.iter().any(earlier);
                     assert!(
-                        repeats || theirs.version >= response.version + u64::from(theirs.changed),
-                        "{later:?} returned {theirs:?} after {asked:?} returned {response:?}"
+                        repeats
+                            || later_response.version >= response.version + u64::from(later_response.changed),
+                        "{later:?} returned {later_response:?} after {operation:?} returned {response:?}"
                     );
                 }
             }

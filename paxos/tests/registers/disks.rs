@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
 use quorate_paxos::register::{Body, Change, Message, RequestOutcome, State};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Packet};
 use crate::member::Member;
 use crate::partially_accepted;
 
@@ -16,9 +16,9 @@ use crate::partially_accepted;
 fn majority_with_wiped_member_does_not_lose_value() {
     let mut cluster = Cluster::new(3, 1);
     let value = Bytes::from_static(b"kept");
-    let kept = cluster.submit(0, "a", 1, Change::Put(value.clone()));
+    let write = cluster.submit(0, "a", 1, Change::Put(value.clone()));
     cluster.run_without(3);
-    assert_eq!(cluster.response(kept).version, 1);
+    assert_eq!(cluster.response(write).version, 1);
     cluster.wipe(1);
     let (read, put) = (
         cluster.submit(2, "a", 2, Change::Read),
@@ -72,7 +72,7 @@ fn member_on_replaced_disk_reports_reason() {
         cluster.history[read].ended.as_ref().is_some_and(|(_, outcome)| *outcome == RequestOutcome::NotDone)
     );
     assert_eq!(cluster.response(other).version, 2);
-    let reason = cluster.members[1].core.non_voting_reason().expect("it was replaced");
+    let reason = cluster.members[1].core.non_voting_reason().expect("the disk was replaced");
     assert!(reason.contains("its messages are rejected"), "{reason}");
 }
 
@@ -85,24 +85,24 @@ fn state_transfer_from_replaced_disk_is_not_accepted() {
     let old = disk_of(&cluster.members[1]);
     cluster.wipe(1);
     cluster.run_until(Cluster::can_all_vote);
-    let kept = cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"kept")));
+    let write = cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"kept")));
     cluster.run_without(3);
-    assert_eq!(cluster.response(kept).version, 1);
+    assert_eq!(cluster.response(write).version, 1);
 
     let new = disk_of(&cluster.members[1]);
-    let insert = |cluster: &mut Cluster, disk| {
+    let restart_on_disk = |cluster: &mut Cluster, disk| {
         let member = &mut cluster.members[1];
         (member.disk, member.summary, member.store) = disk;
         cluster.crash(1);
     };
-    insert(&mut cluster, old);
+    restart_on_disk(&mut cluster, old);
     cluster.wipe(0);
     cluster.run_without(0);
     assert!(
         cluster.members[0].core.non_voting_reason().is_some(),
         "nodes 2 and 3 disagree on the disk of node 2"
     );
-    insert(&mut cluster, new);
+    restart_on_disk(&mut cluster, new);
     assert_eq!(cluster.execute(0, "a", 2, Change::Read).version, 1);
 }
 
@@ -114,13 +114,13 @@ fn two_disks_claiming_one_node_admit_only_one() {
         let ballot = Generation::new(number, NodeId(2));
         let message = Message { key: Bytes::new(), ballot, body: Body::Return };
         cluster.packets.clear();
-        cluster.deliver(&(NodeId(2), NodeId(1), message, StoreId(store)));
+        cluster.deliver(&Packet { from: NodeId(2), to: NodeId(1), message, store: StoreId(store) });
         cluster.complete_write(0);
-        cluster.packets.last().map(|packet| packet.2.body.clone()).expect("a response is sent")
+        cluster.packets.last().map(|packet| packet.message.body.clone()).expect("a response is sent")
     };
-    let supply = |asked| {
+    let supply = |store| {
         let keepers = vec![(NodeId(1), StoreId(1)), (NodeId(3), StoreId(3))];
-        Body::Supply { asked: StoreId(asked), keepers, cells: Vec::new() }
+        Body::Supply { asked: StoreId(store), keepers, cells: Vec::new() }
     };
     assert_eq!(submit(70, 1), supply(70));
     assert_eq!(submit(80, 1), Body::KnownBy { asked: StoreId(80), known: StoreId(70) });
@@ -142,7 +142,7 @@ fn member_recording_new_disk_restarts_attempts() {
     cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
     cluster
         .run_where(among(&[1, 2, 5]), |cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
-    cluster.packets.retain(|packet| packet.1.0 == 2);
+    cluster.packets.retain(|packet| packet.to.0 == 2);
     let accept = cluster.packets.remove(0);
     cluster.deliver(&accept);
     (0..5).for_each(|node| cluster.complete_write(node));
@@ -154,11 +154,11 @@ fn member_recording_new_disk_restarts_attempts() {
     let promise = cluster.packets.remove(0);
     cluster.deliver(&promise);
     cluster.wipe(2);
-    let of_disks = |body: &Body| {
+    let is_admission_message = |body: &Body| {
         use Body::{Introduce, KnownBy, New, Return, Supply};
         matches!(body, Introduce | New { .. } | KnownBy { .. } | Return | Supply { .. })
     };
-    cluster.run_where(|_, _, body| of_disks(body), Cluster::can_all_vote);
+    cluster.run_where(|_, _, body| is_admission_message(body), Cluster::can_all_vote);
 
     let read = cluster.submit(1, "a", 3, Change::Read);
     cluster.run_where(among(&[1, 2, 3]), |cluster| cluster.history[read].ended.is_some());
@@ -181,8 +181,9 @@ fn proposed_state_survives_crash_of_proposer() {
         (0..3).for_each(|node| cluster.complete_write(node));
         if !cluster.is_in_flight(is_accept) {
             let packets = std::mem::take(&mut cluster.packets);
-            let of_others = packets.iter().filter(|packet| packet.0 != NodeId(1) && packet.1 != NodeId(1));
-            of_others.for_each(|packet| cluster.deliver(packet));
+            let without_node_1 =
+                packets.iter().filter(|packet| packet.from != NodeId(1) && packet.to != NodeId(1));
+            without_node_1.for_each(|packet| cluster.deliver(packet));
         }
     }
     let late = std::mem::take(&mut cluster.packets);
@@ -208,14 +209,14 @@ fn state_transfer_is_sent_in_bounded_messages() {
             ballot: Generation::new(1, NodeId(2)),
             body: Body::Accept(State::default()),
         };
-        cluster.deliver(&(NodeId(2), NodeId(1), cell, StoreId(2)));
+        cluster.deliver(&Packet { from: NodeId(2), to: NodeId(1), message: cell, store: StoreId(2) });
     }
     cluster.wipe(2);
     let mut longest = 0;
     while !cluster.can_all_vote() {
         for packet in std::mem::take(&mut cluster.packets) {
             let mut bytes = BytesMut::new();
-            packet.2.encode(&mut bytes);
+            packet.message.encode(&mut bytes);
             longest = longest.max(bytes.len());
             cluster.deliver(&packet);
         }
@@ -239,10 +240,14 @@ fn disk_lost_during_bootstrap_excludes_no_member() {
             (from, to) == (3, late_to) && matches!(body, Body::New { .. } | Body::KnownBy { .. })
         };
         let find = |cluster: &Cluster| {
-            cluster.packets.iter().find(|it| is_bootstrap_response(it.0.0, it.1.0, &it.2.body)).cloned()
+            cluster
+                .packets
+                .iter()
+                .find(|packet| is_bootstrap_response(packet.from.0, packet.to.0, &packet.message.body))
+                .cloned()
         };
         cluster.run_until(|cluster| find(cluster).is_some());
-        let late = find(&cluster).expect("it was just seen");
+        let late = find(&cluster).expect("the response is in flight");
         cluster.packets.clear();
         cluster.wipe(2);
         let has_waited = |cluster: &Cluster| cluster.members[2].now > Time::ZERO + Duration::from_millis(250);

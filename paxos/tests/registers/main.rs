@@ -12,7 +12,7 @@ use bytes::Bytes;
 use consensus_api::{Generation, NodeId, StoreId};
 use quorate_paxos::register::{Answer, Body, Change, Message, RequestOutcome, State};
 
-use self::cluster::{Cluster, Operation};
+use self::cluster::{Cluster, Operation, Packet};
 
 fn any_change(cluster: &mut Cluster, value: Bytes) -> Change {
     let version = cluster.roll(6);
@@ -69,14 +69,16 @@ fn random_schedules_keep_registers_linearizable() {
         let lost: Vec<Operation> = cluster
             .history
             .iter()
-            .filter(|it| it.change != Change::Read)
-            .filter(|it| !matches!(&it.ended, Some((_, RequestOutcome::Done(_) | RequestOutcome::NotDone))))
+            .filter(|operation| operation.change != Change::Read)
+            .filter(|operation| {
+                !matches!(&operation.ended, Some((_, RequestOutcome::Done(_) | RequestOutcome::NotDone)))
+            })
             .cloned()
             .collect();
         unknown += lost.len();
-        for it in lost.iter().rev().take(4) {
-            let key = if it.key == "a" { "a" } else { "b" };
-            let again = cluster.submit(it.node, key, it.change_id.0, it.change.clone());
+        for operation in lost.iter().rev().take(4) {
+            let key = if operation.key == "a" { "a" } else { "b" };
+            let again = cluster.submit(operation.node, key, operation.change_id.0, operation.change.clone());
             cluster.run();
             let ended = cluster.history[again].ended.as_ref().map(|(_, outcome)| outcome);
             assert!(matches!(ended, Some(RequestOutcome::Done(_) | RequestOutcome::Forgotten)), "{ended:?}");
@@ -87,7 +89,7 @@ fn random_schedules_keep_registers_linearizable() {
         completed += cluster
             .history
             .iter()
-            .filter(|it| matches!(it.ended, Some((_, RequestOutcome::Done(_)))))
+            .filter(|operation| matches!(operation.ended, Some((_, RequestOutcome::Done(_)))))
             .count();
     }
     println!(
@@ -104,12 +106,12 @@ fn random_schedules_keep_registers_linearizable() {
 fn write_once_register_with_competing_writers_has_one_value() {
     for seed in 0..50 {
         let mut cluster = Cluster::new(3, seed);
-        let asked = [0, 1, 2].map(|node| {
+        let requests = [0, 1, 2].map(|node| {
             let value = Bytes::from(format!("of node {node}"));
             cluster.submit(node, "leader", node as u128 + 1, Change::Init(value))
         });
         cluster.run();
-        let responses = asked.map(|request| cluster.response(request).clone());
+        let responses = requests.map(|request| cluster.response(request).clone());
         assert!(
             responses.iter().all(|response| response.value == responses[0].value && response.version == 1)
         );
@@ -150,12 +152,12 @@ fn failed_condition_on_partially_accepted_state_finishes_write() {
     let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
     let failed = cluster.submit(1, "a", 2, change.clone());
     cluster.run_without(3);
-    let half = Answer { changed: false, version: 1, value: Some(Bytes::from_static(b"half")) };
-    assert_eq!(*cluster.response(failed), half);
+    let partial = Answer { changed: false, version: 1, value: Some(Bytes::from_static(b"half")) };
+    assert_eq!(*cluster.response(failed), partial);
     // A later request, without node 1, gets the same response.
     let (again, read) = (cluster.submit(2, "a", 3, change), cluster.submit(2, "a", 4, Change::Read));
     cluster.run_without(1);
-    assert_eq!((cluster.response(again), cluster.response(read)), (&half, &half));
+    assert_eq!((cluster.response(again), cluster.response(read)), (&partial, &partial));
     cluster.check();
 }
 
@@ -193,7 +195,7 @@ fn journal_compaction_writes_bounded_batches() {
         let mut state = State::default();
         (state.version, state.value) = (version, Some(value));
         let message = Message { key: key.to_string().into(), ballot, body: Body::Accept(state) };
-        cluster.deliver(&(NodeId(2), NodeId(1), message, StoreId(2)));
+        cluster.deliver(&Packet { from: NodeId(2), to: NodeId(1), message, store: StoreId(2) });
         let bytes = cluster.members[0].pending.iter().map(|(_, batch)| batch.entry_bytes()).max();
         cluster.complete_write(0);
         bytes.unwrap_or_default()
@@ -203,14 +205,15 @@ fn journal_compaction_writes_bounded_batches() {
         put(&mut cluster, key, 1, long.clone());
     }
     let longest = (2..6000).map(|version| put(&mut cluster, 499, version, Bytes::new())).max();
-    assert!((500_000..1_100_000).contains(&longest.expect("some")), "{longest:?} bytes at once");
+    assert!((500_000..1_100_000).contains(&longest.expect("there were writes")), "{longest:?} bytes at once");
     while !cluster.members[0].pending.is_empty() {
         cluster.complete_write(0);
     }
     assert!(cluster.members[0].disk.len() < 5500, "{} records", cluster.members[0].disk.len());
     cluster.crash(0);
     for key in 0..500_u64 {
-        let (_, accepted) = cluster.members[0].core.cell(key.to_string().as_bytes()).expect("it was put");
+        let (_, accepted) =
+            cluster.members[0].core.cell(key.to_string().as_bytes()).expect("the key was written");
         let version = accepted.map(|accepted| accepted.state.version);
         assert_eq!(version, Some(if key == 499 { 5999 } else { 1 }));
     }
@@ -220,7 +223,7 @@ fn journal_compaction_writes_bounded_batches() {
 fn accept_only_at(cluster: &mut Cluster, to: u64) {
     cluster.run_until(|cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
     for packet in std::mem::take(&mut cluster.packets) {
-        if packet.1.0 == to {
+        if packet.to.0 == to {
             cluster.deliver(&packet);
         }
     }
@@ -234,7 +237,7 @@ fn accept_only_at(cluster: &mut Cluster, to: u64) {
 fn change_finished_by_other_member_is_recognised_by_proposer() {
     let mut cluster = Cluster::new(3, 1);
     let value = Bytes::from_static(b"half");
-    let half = cluster.submit(0, "a", 1, Change::CompareAndSet { version: 0, value });
+    let partial = cluster.submit(0, "a", 1, Change::CompareAndSet { version: 0, value });
     accept_only_at(&mut cluster, 2);
     for number in 0..40 {
         let competing = cluster.submit(1, "a", 100 + number, Change::Put(Bytes::from(number.to_string())));
@@ -242,9 +245,9 @@ fn change_finished_by_other_member_is_recognised_by_proposer() {
             cluster.run_round_without(1);
         }
     }
-    assert!(cluster.history[half].ended.is_none(), "it still waits");
+    assert!(cluster.history[partial].ended.is_none(), "the first request is still pending");
     cluster.run();
-    let response = cluster.response(half);
+    let response = cluster.response(partial);
     assert_eq!((response.changed, response.version), (true, 1));
     cluster.check();
 }
@@ -297,7 +300,7 @@ fn competing_register_members_do_not_starve() {
         }
         let fair = successes.iter().sum::<usize>() / members;
         assert!(
-            fair > 0 && successes.iter().all(|had| *had >= fair / 4),
+            fair > 0 && successes.iter().all(|count| *count >= fair / 4),
             "writes of {hops} hops: {successes:?}"
         );
     }
@@ -309,15 +312,15 @@ fn retry_without_quorum_returns_unknown() {
     let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
     let first = cluster.submit(0, "a", 1, change.clone());
     accept_only_at(&mut cluster, 2); // 2 of 3 members have accepted, so the change took effect, but the responses are lost
-    let again = |cluster: &mut Cluster, asked: usize| {
-        while cluster.history[asked].ended.is_none() {
+    let assert_times_out = |cluster: &mut Cluster, operation: usize| {
+        while cluster.history[operation].ended.is_none() {
             cluster.packets.clear();
             cluster.pass(0, Duration::from_millis(10));
             cluster.complete_write(0);
         }
-        assert!(matches!(cluster.history[asked].ended, Some((_, RequestOutcome::Unknown))));
+        assert!(matches!(cluster.history[operation].ended, Some((_, RequestOutcome::Unknown))));
     };
-    again(&mut cluster, first);
+    assert_times_out(&mut cluster, first);
     let second = cluster.submit(0, "a", 1, change);
-    again(&mut cluster, second);
+    assert_times_out(&mut cluster, second);
 }

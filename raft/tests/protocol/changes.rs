@@ -15,11 +15,11 @@ const LONG: Duration = Duration::from_secs(3);
 /// Returns the memberships that were committed, in order.
 fn committed_memberships(cluster: &Cluster) -> Vec<Membership> {
     let entries = cluster.committed.values().filter(|entry| entry.kind == EntryKind::Membership);
-    entries.map(|entry| Membership::decode(&entry.body).expect("it is one")).collect()
+    entries.map(|entry| Membership::decode(&entry.body).expect("the entry holds a membership")).collect()
 }
 
 /// Returns a cluster of `voters` voters led by node 1, plus `joining` nodes that are not yet members.
-fn grown(voters: u64, joining: u64) -> Cluster {
+fn led_with_joining_nodes(voters: u64, joining: u64) -> Cluster {
     let mut cluster = Cluster::new(voters);
     (voters + 1..=voters + joining).for_each(|id| cluster.join(id));
     cluster.elect(1);
@@ -29,7 +29,7 @@ fn grown(voters: u64, joining: u64) -> Cluster {
 /// Thesis, chapter 4: from one member to three to five and back, while entries are committed.
 #[test]
 fn cluster_grows_from_1_to_5_and_shrinks_under_load() {
-    let mut cluster = grown(1, 4);
+    let mut cluster = led_with_joining_nodes(1, 4);
     for ids in [&[1, 2, 3][..], &[1, 2, 3, 4, 5], &[1, 3, 5], &[1]] {
         let change = cluster.change(1, ids, &[]);
         for _ in 0..10 {
@@ -95,8 +95,9 @@ fn change_before_first_commit_of_term_is_rejected() {
     );
     cluster.run(LONG);
     assert!(!cluster.is_completed(2, lost));
-    let never = committed_memberships(&cluster).iter().all(|membership| !membership.contains(NodeId(5)));
-    assert!(never, "the change of term 1 must never be committed");
+    let is_never_committed =
+        committed_memberships(&cluster).iter().all(|membership| !membership.contains(NodeId(5)));
+    assert!(is_never_committed, "the change of term 1 must never be committed");
 }
 
 /// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself completes the change without counting itself,
@@ -181,14 +182,14 @@ fn removed_member_learns_of_removal_and_stops_campaigning() {
     cluster.drop_all();
     cluster.run(LONG);
     cluster.fire(1);
-    assert!(cluster.packets.iter().all(|packet| packet.to != 3), "and is sent nothing more");
+    assert!(cluster.packets.iter().all(|packet| packet.to != 3), "node 3 is sent nothing more");
 }
 
 /// etcd bd3c759, #12136: whichever leaders are elected during a change, the joint membership is left exactly once.
 #[test]
 fn joint_membership_across_leaders_is_left_exactly_once() {
     for stop_after in 0..8 {
-        let mut cluster = grown(3, 2);
+        let mut cluster = led_with_joining_nodes(3, 2);
         cluster.change(1, &[1, 4, 5], &[]);
         for _ in 0..stop_after {
             cluster.turn();
@@ -212,7 +213,7 @@ fn joint_membership_across_leaders_is_left_exactly_once() {
 /// voters. A removed member must therefore be elected.
 #[test]
 fn member_removed_by_uncommitted_entry_can_be_elected() {
-    let mut cluster = grown(3, 1);
+    let mut cluster = led_with_joining_nodes(3, 1);
     cluster.change(1, &[2, 4], &[]);
     while !cluster.engine(1).membership().is_joint() {
         cluster.turn();
@@ -233,7 +234,8 @@ fn member_removed_by_uncommitted_entry_can_be_elected() {
 /// raft-rs#416, etcd e515a67: a member that restarts from a snapshot in the middle of a change completes it.
 #[test]
 fn change_resumes_from_snapshot_with_joint_membership() {
-    let joint = Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3])).expect("a few");
+    let joint =
+        Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3])).expect("the membership is valid");
     let mut cluster = Cluster::with_members(joint.clone(), 1);
     for id in 1..=3 {
         let image = crate::logs::log_of(10, 1, &[], &joint);
@@ -241,7 +243,7 @@ fn change_resumes_from_snapshot_with_joint_membership() {
     }
     assert_eq!(cluster.engine(2).membership(), &joint);
     cluster.elect(1);
-    let settled = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few");
+    let settled = Membership::new(nodes([1, 2]), [], nodes([3])).expect("the membership is valid");
     assert_eq!(cluster.engine(1).membership(), &settled, "an outgoing voter may remain as a learner");
     assert_eq!(cluster.role(3), Role::Learner);
 }
@@ -249,7 +251,7 @@ fn change_resumes_from_snapshot_with_joint_membership() {
 /// Permanent learners are added in one step, and a voter may become one.
 #[test]
 fn learner_is_added_in_1_entry_and_roles_can_change() {
-    let mut cluster = grown(3, 1);
+    let mut cluster = led_with_joining_nodes(3, 1);
     let before = cluster.last(1);
     let added = cluster.change(1, &[1, 2, 3], &[4]);
     cluster.settle();
@@ -268,15 +270,15 @@ fn learner_is_added_in_1_entry_and_roles_can_change() {
 /// Addresses and stores follow their members through changes. Changing only an address or store needs no joint membership.
 #[test]
 fn addresses_and_stores_follow_members_through_changes() {
-    let mut cluster = grown(3, 1);
-    let described = cluster.founders.clone().with_address(NodeId(2), "b:1").expect("a member");
-    let described = described.with_store(NodeId(3), StoreId(9)).expect("a member");
+    let mut cluster = led_with_joining_nodes(3, 1);
+    let with_details = cluster.founders.clone().with_address(NodeId(2), "b:1").expect("the node is a member");
+    let with_details = with_details.with_store(NodeId(3), StoreId(9)).expect("the node is a member");
     let before = cluster.last(1);
-    let change = cluster.change_to(1, described.clone());
+    let change = cluster.change_to(1, with_details.clone());
     cluster.settle();
     assert!(cluster.is_completed(1, change));
-    assert_eq!((cluster.last(1), cluster.engine(3).membership()), (before + 1, &described));
-    let target = voters([1, 2, 4]).with_address(NodeId(4), "d:1").expect("a member");
+    assert_eq!((cluster.last(1), cluster.engine(3).membership()), (before + 1, &with_details));
+    let target = voters([1, 2, 4]).with_address(NodeId(4), "d:1").expect("the node is a member");
     let change = cluster.change_to(1, target);
     cluster.run(LONG);
     assert!(cluster.is_completed(1, change));
@@ -288,7 +290,7 @@ fn addresses_and_stores_follow_members_through_changes() {
 /// A learner that needs a snapshot receives the snapshot before it is promoted.
 #[test]
 fn learner_behind_compaction_catches_up_by_snapshot() {
-    let mut cluster = grown(1, 1);
+    let mut cluster = led_with_joining_nodes(1, 1);
     cluster.write_many(1, 50);
     cluster.snapshot(1, 0);
     let change = cluster.change(1, &[1, 2], &[]);

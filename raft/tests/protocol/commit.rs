@@ -6,19 +6,19 @@ use consensus_api::{Entry, Generation, Index, NodeId, ReadRound, Role};
 use quorate_raft::Body;
 
 use crate::Cluster;
-use crate::logs::{give_log, leader_of};
+use crate::logs::{generation_of, start_with_log};
 use crate::packets::{append, inject, is_append};
 
 /// Thesis, figure 3.7; logcabin#44: an entry of an earlier term on a majority is not committed by counting.
 #[test]
 fn earlier_term_entry_commits_only_with_current_term_entry() {
     let mut cluster = Cluster::new(5);
-    give_log(&mut cluster, 1, 0, 3, &[1, 2]);
-    give_log(&mut cluster, 2, 0, 3, &[1, 2]);
+    start_with_log(&mut cluster, 1, 0, 3, &[1, 2]);
+    start_with_log(&mut cluster, 2, 0, 3, &[1, 2]);
     for id in 3..=4 {
-        give_log(&mut cluster, id, 0, 3, &[1]);
+        start_with_log(&mut cluster, id, 0, 3, &[1]);
     }
-    give_log(&mut cluster, 5, 0, 3, &[1, 3]);
+    start_with_log(&mut cluster, 5, 0, 3, &[1, 3]);
     // Node 1 leads again, in term 4, by the votes of 2, 3 and 4. Its own entry reaches no follower.
     cluster.fire(1);
     for _ in 0..2 {
@@ -30,10 +30,10 @@ fn earlier_term_entry_commits_only_with_current_term_entry() {
     cluster.complete_writes(1);
     cluster.drop_all();
     // Node 1 replicates its entry of term 2 to node 3, so that a majority has the entry.
-    let append = append(1, leader_of(1), 0);
-    inject(&mut cluster, 1, 3, 4, append, &[Entry::noop(leader_of(2), Index(2))]);
+    let append = append(1, generation_of(1), 0);
+    inject(&mut cluster, 1, 3, 4, append, &[Entry::noop(generation_of(2), Index(2))]);
     cluster.complete_writes(3);
-    inject(&mut cluster, 1, 2, 4, append, &[Entry::noop(leader_of(2), Index(2))]);
+    inject(&mut cluster, 1, 2, 4, append, &[Entry::noop(generation_of(2), Index(2))]);
     cluster.complete_writes(2);
     cluster.deliver_only(|packet| packet.to == 1);
     let holders = [1, 2, 3].map(|id| cluster.rounds(id).get(1).copied());
@@ -58,16 +58,23 @@ fn commit_with_4_voters_needs_3() {
 #[test]
 fn stale_suffix_is_not_committed_by_empty_append() {
     let mut cluster = Cluster::new(3);
-    give_log(&mut cluster, 3, 0, 2, &[1, 1, 1, 2, 2, 2, 2, 2, 2]);
+    start_with_log(&mut cluster, 3, 0, 2, &[1, 1, 1, 2, 2, 2, 2, 2, 2]);
     let generation = Generation::new(3, NodeId(1));
     let (commit, round) = (Index(9), ReadRound(0));
-    let append = Body::Append { prev: Index(3), prev_generation: leader_of(1), commit, round };
+    let append = Body::Append { prev: Index(3), prev_generation: generation_of(1), commit, round };
     inject(&mut cluster, 1, 3, 3, append, &[]);
     assert_eq!(cluster.commit(3), 3, "the message proves a match only up to index 3");
     inject(&mut cluster, 1, 3, 3, Body::Heartbeat { commit, commit_generation: generation, round }, &[]);
     inject(&mut cluster, 1, 3, 3, Body::Commit { commit, commit_generation: generation }, &[]);
-    assert_eq!(cluster.commit(3), 3, "its entry 9 is not the one that is committed");
-    inject(&mut cluster, 1, 3, 3, Body::Heartbeat { commit, commit_generation: leader_of(2), round }, &[]);
+    assert_eq!(cluster.commit(3), 3, "the follower's entry 9 is not the committed entry");
+    inject(
+        &mut cluster,
+        1,
+        3,
+        3,
+        Body::Heartbeat { commit, commit_generation: generation_of(2), round },
+        &[],
+    );
     assert_eq!(cluster.commit(3), 9);
 }
 
@@ -75,12 +82,12 @@ fn stale_suffix_is_not_committed_by_empty_append() {
 #[test]
 fn acknowledgement_excludes_entries_that_were_not_sent() {
     let mut cluster = Cluster::new(3);
-    give_log(&mut cluster, 3, 0, 2, &[1, 1, 2, 2, 2]);
-    inject(&mut cluster, 1, 3, 3, append(1, leader_of(1), 1), &[Entry::noop(leader_of(1), Index(2))]);
+    start_with_log(&mut cluster, 3, 0, 2, &[1, 1, 2, 2, 2]);
+    inject(&mut cluster, 1, 3, 3, append(1, generation_of(1), 1), &[Entry::noop(generation_of(1), Index(2))]);
     cluster.complete_writes(3);
     let sent = cluster.take(|packet| packet.from == 3);
     assert!(matches!(sent[0].message.body, Body::Accepted { matched: Index(2), .. }));
-    assert_eq!(cluster.last(3), 5, "and what does not conflict stays");
+    assert_eq!(cluster.last(3), 5, "entries that do not conflict stay");
 }
 
 /// The leader sends a new commit index at once, with the next entries or else in a message of its own.
@@ -97,7 +104,7 @@ fn append_conflicting_with_committed_entry_is_fatal() {
     let mut cluster = Cluster::led(3);
     let conflicting = Generation::new(9, NodeId(2));
     inject(&mut cluster, 2, 3, 9, append(0, Generation::ZERO, 1), &[Entry::noop(conflicting, Index(1))]);
-    let fatal = cluster.member(3).fatal.clone().expect("it reports why");
+    let fatal = cluster.member(3).fatal.clone().expect("the engine reports a fatal error");
     assert!(fatal.contains("another entry 1 than the one committed here"), "{fatal}");
     assert_eq!(cluster.rounds(3), [1]);
 }

@@ -7,7 +7,7 @@ use quorate_raft::{Body, Candidacy, Term};
 use testkit::protocol::{Image, timing, voters};
 
 use crate::Cluster;
-use crate::logs::{give_log, hard_state};
+use crate::logs::{hard_state, start_with_log};
 use crate::packets::{HEARTBEAT, append, inject, is_append, is_granted_vote, is_vote_request};
 
 pub(crate) fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
@@ -53,9 +53,9 @@ fn election_with_5_voters_yields_stable_leader() {
 #[test]
 fn voter_in_earlier_term_grants_valid_pre_vote() {
     let mut cluster = Cluster::new(3);
-    give_log(&mut cluster, 1, 0, 5, &[1, 5]);
-    give_log(&mut cluster, 2, 0, 5, &[1, 5]);
-    give_log(&mut cluster, 3, 0, 1, &[1]);
+    start_with_log(&mut cluster, 1, 0, 5, &[1, 5]);
+    start_with_log(&mut cluster, 2, 0, 5, &[1, 5]);
+    start_with_log(&mut cluster, 3, 0, 1, &[1]);
     cluster.crash(2);
     cluster.run(Duration::from_secs(6));
     assert_eq!(cluster.leader(), Some(1));
@@ -65,8 +65,8 @@ fn voter_in_earlier_term_grants_valid_pre_vote() {
 #[test]
 fn longer_log_in_earlier_term_wins_election() {
     let mut cluster = Cluster::new(3);
-    give_log(&mut cluster, 1, 0, 9, &[1]);
-    give_log(&mut cluster, 3, 0, 1, &[1, 1, 1]);
+    start_with_log(&mut cluster, 1, 0, 9, &[1]);
+    start_with_log(&mut cluster, 3, 0, 1, &[1, 1, 1]);
     cluster.crash(2);
     cluster.run(Duration::from_secs(8));
     assert_eq!(cluster.leader(), Some(3));
@@ -144,7 +144,7 @@ fn unknown_node_with_high_term_does_not_disrupt_leader() {
         inject(&mut cluster, 9, to, 50, Body::Heard { round: ReadRound(0), priority: 0 }, &[]);
         inject(&mut cluster, 9, to, 50, Body::Vote { pre: false, granted: false }, &[]);
     }
-    assert!(cluster.packets.is_empty(), "it is not even answered");
+    assert!(cluster.packets.is_empty(), "the unknown node gets no response");
     assert_eq!((cluster.role(1), [1, 2, 3].map(|id| cluster.round(id))), (Role::Leader, [1; 3]));
 }
 
@@ -155,7 +155,7 @@ fn second_leader_in_same_term_is_fatal_without_panic() {
     for to in 1..=2 {
         assert_eq!(cluster.member(to).fatal, None);
         inject(&mut cluster, 3, to, 1, HEARTBEAT, &[]);
-        let fatal = cluster.member(to).fatal.clone().expect("it reports why");
+        let fatal = cluster.member(to).fatal.clone().expect("the engine reports a fatal error");
         assert!(fatal.contains("both claim to lead in term 1"), "{fatal}");
     }
 }
@@ -177,7 +177,7 @@ fn vote_is_granted_only_to_up_to_date_log() {
     for ((last_term, last), wanted) in cases {
         for pre in [true, false] {
             let mut cluster = Cluster::new(3);
-            give_log(&mut cluster, 2, 0, 3, &[1, 1, 3, 3, 3]);
+            start_with_log(&mut cluster, 2, 0, 3, &[1, 1, 3, 3, 3]);
             inject(&mut cluster, 1, 2, 9, vote_request(pre, last, last_term), &[]);
             cluster.complete_writes(2);
             let body = Body::Vote { pre, granted: wanted };

@@ -31,7 +31,7 @@ fn leader_after_starting_transfer_has_no_lease() {
     cluster.settle_without(&[1]);
     assert_eq!((cluster.role(1), cluster.role(3)), (Role::Leader, Role::Leader));
     cluster.write_without(3, 1, &[1]);
-    assert_eq!(cluster.lease_read(1, 1), None, "another leads meanwhile");
+    assert_eq!(cluster.lease_read(1, 1), None, "node 3 is the leader by now");
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
         cluster.deliver_only(|packet| packet.from == 1 && packet.to == 2);
         cluster.deliver_only(|packet| packet.from == 2 && packet.to == 1);
         cluster.drop_all();
-        assert!(matches!(cluster.lease_read(1, 1), Some(Ok(_))), "it has a lease");
+        assert!(matches!(cluster.lease_read(1, 1), Some(Ok(_))), "node 1 has a lease");
 
         refusal.iter().for_each(|packet| cluster.deliver(packet));
         cluster.settle_without(&[1]);
@@ -155,5 +155,5 @@ fn restarted_sole_voter_waits_for_removed_leaders_lease() {
     cluster.restart(2);
     assert_eq!(cluster.voters(2), [2]);
     let waits = cluster.engine(2).deadline().since(cluster.member(2).now);
-    assert!(waits >= timing().election_timeout_min, "it waits {waits:?}");
+    assert!(waits >= timing().election_timeout_min, "node 2 waits only {waits:?}");
 }

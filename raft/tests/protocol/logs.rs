@@ -7,31 +7,31 @@ use testkit::protocol::Image;
 use crate::Cluster;
 
 /// Returns a disk in `term` with 1 entry per element of `terms`, starting at index `base + 1`. If `base > 0`, a snapshot covers the log up
-/// to `base`. The entries have the generations of [`leader_of`].
+/// to `base`. The entries have the generations of [`generation_of`].
 pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membership) -> Image {
     let mut image = Image::default();
     let mut ops = vec![hard_state(term, None)];
     if base > 0 {
-        let (index, generation) = (Index(base), leader_of(1));
+        let (index, generation) = (Index(base), generation_of(1));
         let membership = membership.clone();
         ops.push(Op::SnapshotMark(SnapshotMark { index, generation, membership }));
         ops.push(Op::Compact { upto: index, generation });
     }
     for (at, term) in terms.iter().enumerate() {
-        ops.push(Op::Put(Entry::noop(leader_of(*term), Index(base + 1 + at as u64))));
+        ops.push(Op::Put(Entry::noop(generation_of(*term), Index(base + 1 + at as u64))));
     }
     image.write(ops.into_iter().collect());
     image
 }
 
 /// Starts member `id` on the log that [`log_of`] builds.
-pub(crate) fn give_log(cluster: &mut Cluster, id: u64, base: u64, term: u64, terms: &[u64]) {
+pub(crate) fn start_with_log(cluster: &mut Cluster, id: u64, base: u64, term: u64, terms: &[u64]) {
     let image = log_of(base, term, terms, &cluster.founders);
     cluster.add(id, image);
 }
 
 /// Returns the generation of `term` in the logs that [`log_of`] builds.
-pub(crate) fn leader_of(term: u64) -> Generation {
+pub(crate) fn generation_of(term: u64) -> Generation {
     Generation::new(term, NodeId(term % 3 + 1))
 }
 

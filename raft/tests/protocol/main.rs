@@ -5,7 +5,7 @@ mod changes;
 mod commit;
 mod election;
 /// The tests that every leader-based engine must pass.
-mod laws {
+mod leader_properties {
     testkit::leader_tests!(crate::packets::RaftSubject);
 }
 mod leases;

@@ -9,7 +9,7 @@ use testkit::protocol::{Image, timing, voters};
 
 use crate::Cluster;
 use crate::election::{granted, nodes, vote_request};
-use crate::logs::{give_log, leader_of, log_of};
+use crate::logs::{generation_of, log_of, start_with_log};
 use crate::packets::{append, inject, is_append};
 
 fn membership_entry(generation: Generation, index: u64, membership: &Membership) -> Entry {
@@ -22,18 +22,18 @@ fn membership_entry(generation: Generation, index: u64, membership: &Membership)
 /// Returns a disk in `term` whose log has an entry of term 1, followed by the uncommitted `membership`.
 fn log_with(membership: &Membership, term: u64, initial_members: &Membership) -> Image {
     let mut image = log_of(0, term, &[1], initial_members);
-    image.write([Op::Put(membership_entry(leader_of(1), 2, membership))].into_iter().collect());
+    image.write([Op::Put(membership_entry(generation_of(1), 2, membership))].into_iter().collect());
     image
 }
 
 /// etcd#10998: a learner that has not received its promotion yet is already a voter for the members that have.
 #[test]
 fn learner_asked_for_vote_grants_it() {
-    let membership = Membership::new(nodes([1, 2]), [], nodes([3])).expect("a few members");
+    let membership = Membership::new(nodes([1, 2]), [], nodes([3])).expect("the membership is valid");
     let mut cluster = Cluster::with_members(membership, 1);
     assert_eq!(cluster.role(3), Role::Learner);
     inject(&mut cluster, 2, 3, 1, vote_request(true, 0, 0), &[]);
-    assert!(!cluster.packets.is_empty(), "the pre-vote too");
+    assert!(!cluster.packets.is_empty(), "a learner responds to a pre-vote");
     inject(&mut cluster, 2, 3, 1, vote_request(false, 0, 0), &[]);
     assert!(granted(&mut cluster, 3));
 }
@@ -41,7 +41,7 @@ fn learner_asked_for_vote_grants_it() {
 /// hashicorp/raft#308, #483: learners count in no quorum, whether for elections, commits or reads.
 #[test]
 fn learners_count_in_no_quorum_and_never_campaign() {
-    let membership = Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("a few members");
+    let membership = Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("the membership is valid");
     let mut cluster = Cluster::with_members(membership, 1);
     assert_eq!(cluster.engine(4).deadline(), Time::MAX, "a learner never campaigns");
     cluster.elect(1);
@@ -59,9 +59,9 @@ fn learners_count_in_no_quorum_and_never_campaign() {
 /// NuRaft#67; thesis, section 4.1: a membership is active as soon as it is appended.
 #[test]
 fn candidate_counts_votes_by_uncommitted_membership() {
-    let grown = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("a few members");
+    let joint = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("the membership is valid");
     let mut cluster = Cluster::new(3);
-    cluster.add(1, log_with(&grown, 1, &voters(1..=3)));
+    cluster.add(1, log_with(&joint, 1, &voters(1..=3)));
     cluster.add(4, Image::default());
     cluster.add(5, Image::default());
     cluster.fire(1);
@@ -78,7 +78,7 @@ fn candidate_counts_votes_by_uncommitted_membership() {
 /// Thesis, section 4.3: under a joint membership both majorities must agree.
 #[test]
 fn joint_membership_needs_both_majorities_to_elect_and_commit() {
-    let joint = Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("a few members");
+    let joint = Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("the membership is valid");
     let mut cluster = Cluster::with_members(joint, 1);
     cluster.fire(1);
     cluster.settle_without(&[4, 5]);
@@ -97,11 +97,11 @@ fn joint_membership_needs_both_majorities_to_elect_and_commit() {
 /// Thesis, section 4.1: truncating a membership entry restores the previous membership.
 #[test]
 fn truncated_membership_is_rolled_back() {
-    let grown = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("a few members");
+    let joint = Membership::new(nodes(1..=5), nodes(1..=3), []).expect("the membership is valid");
     let mut cluster = Cluster::new(3);
-    cluster.add(3, log_with(&grown, 1, &voters(1..=3)));
-    assert_eq!(cluster.engine(3).membership(), &grown);
-    (1..=2).for_each(|id| give_log(&mut cluster, id, 0, 2, &[1, 2]));
+    cluster.add(3, log_with(&joint, 1, &voters(1..=3)));
+    assert_eq!(cluster.engine(3).membership(), &joint);
+    (1..=2).for_each(|id| start_with_log(&mut cluster, id, 0, 2, &[1, 2]));
     cluster.elect(1);
     assert_eq!(cluster.engine(3).membership(), &cluster.founders);
     assert_eq!(cluster.rounds(3), [1, 2, 3]);
@@ -131,14 +131,14 @@ fn member_with_unapplied_membership_does_not_campaign() {
 #[test]
 fn divergent_terms_logs_and_memberships_elect_leader() {
     let old = voters(1..=6);
-    let joint = Membership::new(nodes(1..=5), nodes(1..=6), []).expect("a few members");
+    let joint = Membership::new(nodes(1..=5), nodes(1..=6), []).expect("the membership is valid");
     for seed in 1..=5 {
         let mut cluster = Cluster::with_members(old.clone(), seed);
         for id in 1..=3 {
             cluster.add(id, log_with(&joint, id, &old));
         }
         for id in 4..=6 {
-            give_log(&mut cluster, id, 0, id + 10, &[1]);
+            start_with_log(&mut cluster, id, 0, id + 10, &[1]);
         }
         cluster.run(4 * timing().election_timeout_max);
         assert!(cluster.leader().is_some(), "seed {seed}");

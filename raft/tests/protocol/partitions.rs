@@ -35,7 +35,7 @@ fn constrained_election_never_elects_stale_hub() {
 #[test]
 fn learner_partitioned_from_leader_reports_no_leader() {
     let voters = [1, 2, 3].map(NodeId);
-    let initial_members = Membership::new(voters, [], [NodeId(4)]).expect("a few members");
+    let initial_members = Membership::new(voters, [], [NodeId(4)]).expect("the membership is valid");
     let mut cluster = Cluster::with_members(initial_members, 1);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);

@@ -9,7 +9,7 @@ use quorate_raft::{Body, Candidacy, Raft, Term};
 use testkit::protocol::timing;
 
 use crate::Cluster;
-use crate::logs::{give_log, hard_state, leader_of, log_of};
+use crate::logs::{generation_of, hard_state, log_of, start_with_log};
 use crate::packets::{HEARTBEAT, append, inject, is_append, is_granted_vote, is_vote_request};
 
 const VOTE_REQUEST: Body =
@@ -43,7 +43,7 @@ fn vote_and_term_survive_crash_together() {
     cluster.complete_writes(1);
     assert!(cluster.take(is_granted_vote).is_empty(), "no second vote in the term");
     inject(&mut cluster, 2, 1, 7, VOTE_REQUEST, &[]);
-    assert_eq!(cluster.take(is_granted_vote).len(), 1, "the same answer to the same candidate");
+    assert_eq!(cluster.take(is_granted_vote).len(), 1, "the same candidate is granted the vote again");
 }
 
 /// jraft#1245: a candidate requests votes, and counts its own vote, only once its own vote is durable.
@@ -57,7 +57,7 @@ fn vote_request_is_not_sent_before_own_vote_is_durable() {
     assert!(cluster.packets.is_empty());
     cluster.complete_writes(1);
     assert_eq!(cluster.take(is_vote_request).len(), 2);
-    assert_eq!(cluster.role(1), Role::Candidate, "its own vote is no quorum");
+    assert_eq!(cluster.role(1), Role::Candidate, "the candidate's own vote is not a quorum");
 
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
@@ -114,7 +114,7 @@ fn sole_voter_commits_only_durable_entries() {
     cluster.fire(1);
     cluster.settle();
     let lost = cluster.committed.values().all(|entry| entry.proposal != proposal);
-    assert!(lost, "what was never durable was never committed");
+    assert!(lost, "an entry that was never durable is never committed");
     cluster.propose(1);
     cluster.complete_writes(1);
     assert_eq!(cluster.commit(1), 3);
@@ -138,9 +138,9 @@ fn follower_quorum_commits_before_leader_write() {
 #[test]
 fn late_completions_of_overwritten_entries_are_not_acknowledged() {
     let mut cluster = Cluster::new(7);
-    give_log(&mut cluster, 1, 10, 1, &[1]);
+    start_with_log(&mut cluster, 1, 10, 1, &[1]);
     let noop = |term: u64| Entry::noop(Generation::new(term, NodeId(term + 1)), Index(12));
-    let append = append(11, leader_of(1), 0);
+    let append = append(11, generation_of(1), 0);
     inject(&mut cluster, 2, 1, 1, append, &[noop(1)]);
     inject(&mut cluster, 3, 1, 2, append, &[noop(2)]);
     inject(&mut cluster, 4, 1, 3, HEARTBEAT, &[]);
@@ -166,7 +166,7 @@ fn watermark_beyond_log_is_capped_on_recovery() {
     image.write([Op::Watermark(Index(99))].into_iter().collect());
     cluster.add(1, image);
     assert_eq!(cluster.commit(1), 12);
-    give_log(&mut cluster, 2, 10, 1, &[1, 1]);
+    start_with_log(&mut cluster, 2, 10, 1, &[1, 1]);
     assert_eq!(cluster.commit(2), 10, "the snapshot at least is committed");
 }
 
@@ -204,29 +204,29 @@ fn overwritten_proposal_is_aborted() {
 #[test]
 fn recover_invalid_log_fails_with_reason() {
     let cluster = Cluster::new(3);
-    let sound = log_of(0, 3, &[1, 2, 3], &cluster.founders);
-    let cut = |ops: Vec<Op>| {
-        let mut image = sound.clone();
+    let valid = log_of(0, 3, &[1, 2, 3], &cluster.founders);
+    let summary_after = |ops: Vec<Op>| {
+        let mut image = valid.clone();
         image.write(ops.into_iter().collect());
         image.outline().clone()
     };
-    let noop = |term, index| Op::Put(Entry::noop(leader_of(term), Index(index)));
+    let noop = |term, index| Op::Put(Entry::noop(generation_of(term), Index(index)));
     let cases = [
-        (cut(vec![noop(3, 5)]), "entry 4 is missing"),
-        (cut(vec![noop(2, 4)]), "the term falls at entry 4"),
-        (cut(vec![noop(4, 4)]), "later term than t3"),
-        (cut(vec![Op::HardState(Bytes::from_static(b"??"))]), "term and vote cannot be read"),
-        (cut(vec![Op::Compact { upto: Index(2), generation: leader_of(2) }]), "are compacted"),
+        (summary_after(vec![noop(3, 5)]), "entry 4 is missing"),
+        (summary_after(vec![noop(2, 4)]), "the term falls at entry 4"),
+        (summary_after(vec![noop(4, 4)]), "later term than t3"),
+        (summary_after(vec![Op::HardState(Bytes::from_static(b"??"))]), "term and vote cannot be read"),
+        (summary_after(vec![Op::Compact { upto: Index(2), generation: generation_of(2) }]), "are compacted"),
     ];
     let recover = |summary: &LogSummary| Raft::recover(cluster.setup(1), summary);
     for (summary, problem) in cases {
         let StartError::Log { problem: found, .. } = recover(&summary).expect_err(problem) else {
-            panic!("another error than that {problem}");
+            panic!("expected a log error with: {problem}");
         };
         assert!(found.contains(problem), "{found}");
     }
-    assert!(recover(sound.outline()).is_ok());
-    assert!(recover(&cut(vec![hard_state(9, Some(2))])).is_ok());
+    assert!(recover(valid.outline()).is_ok());
+    assert!(recover(&summary_after(vec![hard_state(9, Some(2))])).is_ok());
 }
 
 /// The same state, event and seed give the same effects. Time and random state do not affect the fingerprint.

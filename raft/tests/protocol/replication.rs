@@ -11,7 +11,7 @@ use quorate_raft::{Body, Term};
 use testkit::protocol::timing;
 
 use crate::Cluster;
-use crate::logs::{give_log, leader_of};
+use crate::logs::{generation_of, start_with_log};
 use crate::packets::{Packet, append, inject, is_append, is_heartbeat};
 
 fn limits(frames: usize, bytes: usize) -> FlowLimits {
@@ -114,7 +114,7 @@ fn uncached_entries_are_sent_once_loaded() {
     let frames = cluster.take(is_append);
     assert_eq!(frames.iter().map(|packet| packet.entries.len()).collect::<Vec<_>>(), [5]);
     cluster.step(1, Event::Loaded { to: NodeId(2) });
-    assert!(cluster.packets.is_empty(), "an answer that was not asked for changes nothing");
+    assert!(cluster.packets.is_empty(), "an unrequested `Loaded` event changes nothing");
 }
 
 /// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also holds with 1 entry per message.
@@ -124,9 +124,9 @@ fn conflicting_suffix_costs_1_rejection_per_term() {
     cluster.limits.frame_bytes_max = 1;
     let long: Vec<u64> = [1].into_iter().chain([2; 40]).chain([4; 40]).chain([6; 40]).collect();
     let conflicting: Vec<u64> = [1].into_iter().chain([3; 40]).chain([5; 40]).collect();
-    give_log(&mut cluster, 1, 0, 6, &long);
-    give_log(&mut cluster, 2, 0, 6, &long);
-    give_log(&mut cluster, 3, 0, 6, &conflicting);
+    start_with_log(&mut cluster, 1, 0, 6, &long);
+    start_with_log(&mut cluster, 2, 0, 6, &long);
+    start_with_log(&mut cluster, 3, 0, 6, &conflicting);
     cluster.member_mut(2).now = cluster.engine(1).deadline();
     cluster.fire(1);
     let mut rejections = 0;
@@ -179,7 +179,7 @@ fn interleaved_heartbeats_do_not_affect_replication() {
 /// An append that no correct leader can send (a gap, a decreasing term, a future term) is dropped as a whole.
 #[test]
 fn malformed_append_is_dropped() {
-    let noop = |term, index| Entry::noop(leader_of(term), Index(index));
+    let noop = |term, index| Entry::noop(generation_of(term), Index(index));
     let cases = [
         vec![noop(2, 2)],
         vec![noop(2, 1), noop(2, 3)],

@@ -7,11 +7,11 @@ use quorate_raft::Body;
 
 use crate::Cluster;
 use crate::election::nodes;
-use crate::logs::{give_log, leader_of};
+use crate::logs::{generation_of, start_with_log};
 use crate::packets::{append, inject};
 
 /// Returns a cluster in which node 3 missed `writes` writes that the leader, node 1, has compacted. The leader has requested a snapshot.
-fn behind(writes: usize) -> Cluster {
+fn with_follower_behind_snapshot(writes: usize) -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.crash(3);
     cluster.write_many(1, writes);
@@ -28,12 +28,12 @@ fn behind(writes: usize) -> Cluster {
 fn snapshot_conflicting_at_last_index_replaces_log() {
     let mut cluster = Cluster::new(3);
     let initial_members = cluster.founders.clone();
-    give_log(&mut cluster, 3, 0, 3, &[1, 2, 2, 2, 2]);
-    cluster.receive_snapshot((1, 3), 3, leader_of(3), &initial_members);
+    start_with_log(&mut cluster, 3, 0, 3, &[1, 2, 2, 2, 2]);
+    cluster.receive_snapshot((1, 3), 3, generation_of(3), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (3, 3));
     assert_eq!(cluster.member(3).restored.as_ref().map(|mark| mark.index), Some(Index(3)));
     let generation = Generation::new(4, NodeId(1));
-    inject(&mut cluster, 1, 3, 4, append(3, leader_of(3), 0), &[Entry::noop(generation, Index(4))]);
+    inject(&mut cluster, 1, 3, 4, append(3, generation_of(3), 0), &[Entry::noop(generation, Index(4))]);
     assert_eq!(cluster.rounds(3), [4], "the next entry is taken at once");
     cluster.complete_writes(3);
     assert_eq!(cluster.member(3).disk.durable().outline().compacted, Index(3));
@@ -46,12 +46,12 @@ fn snapshot_conflicting_at_last_index_replaces_log() {
 fn delayed_snapshot_keeps_later_entries() {
     let mut cluster = Cluster::new(3);
     let initial_members = cluster.founders.clone();
-    give_log(&mut cluster, 3, 0, 1, &[1; 9]);
-    cluster.receive_snapshot((1, 3), 5, leader_of(1), &initial_members);
+    start_with_log(&mut cluster, 3, 0, 1, &[1; 9]);
+    cluster.receive_snapshot((1, 3), 5, generation_of(1), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (9, 5));
     assert_eq!(cluster.rounds(3), [1; 4]);
     cluster.member_mut(3).restored = None;
-    cluster.receive_snapshot((1, 3), 4, leader_of(1), &initial_members);
+    cluster.receive_snapshot((1, 3), 4, generation_of(1), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (9, 5));
     assert_eq!(cluster.member(3).restored, None);
 }
@@ -74,16 +74,17 @@ fn fully_compacted_log_continues_after_restart() {
     let prev_generation = Generation::new(1, NodeId(1));
     inject(&mut cluster, 2, 3, 2, append(2, prev_generation, 0), &[]);
     let sent = cluster.take(|packet| packet.from == 3);
-    let agrees = Body::Accepted { matched: Index(7), round: ReadRound(0) };
-    assert_eq!(sent[0].message.body, agrees, "what is committed agrees, compacted or not");
+    let accepted = Body::Accepted { matched: Index(7), round: ReadRound(0) };
+    assert_eq!(sent[0].message.body, accepted, "committed entries match, even if they are compacted");
 }
 
 /// etcd e515a67, raft-rs#416: a snapshot taken during a change keeps the voters, the outgoing voters and the learners.
 #[test]
 fn snapshot_restores_joint_membership() {
-    let joint = Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5])).expect("a few members");
+    let joint =
+        Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5])).expect("the membership is valid");
     let mut cluster = Cluster::new(3);
-    cluster.receive_snapshot((1, 3), 8, leader_of(2), &joint);
+    cluster.receive_snapshot((1, 3), 8, generation_of(2), &joint);
     assert_eq!(cluster.round(3), 2, "the snapshot's term has begun");
     assert_eq!(cluster.engine(3).membership(), &joint);
 }
@@ -91,7 +92,7 @@ fn snapshot_restores_joint_membership() {
 /// etcd#10308, etcd-io/raft#110: a failed snapshot transfer is retried, but not immediately.
 #[test]
 fn failed_snapshot_is_retried_after_peer_responds() {
-    let mut cluster = behind(5);
+    let mut cluster = with_follower_behind_snapshot(5);
     cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: None });
     assert_eq!(cluster.member(1).snapshots_needed, [3]);
     cluster.run(Duration::from_millis(200));
@@ -124,12 +125,12 @@ fn older_snapshot_after_newer_snapshot_is_ignored() {
 /// A delivered snapshot does not count as an acknowledgement, because the peer may still lose the snapshot.
 #[test]
 fn sent_snapshot_does_not_advance_match_index() {
-    let mut cluster = behind(3);
+    let mut cluster = with_follower_behind_snapshot(3);
     cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: Some(Index(4)) });
     assert_eq!(cluster.progress(1, 3).matched, Index(1));
     cluster.settle();
-    assert_eq!(cluster.progress(1, 3).matched, Index(1), "it never arrived");
-    assert_eq!(cluster.member(1).snapshots_needed, [3, 3], "and is asked for again");
+    assert_eq!(cluster.progress(1, 3).matched, Index(1), "the snapshot never arrived");
+    assert_eq!(cluster.member(1).snapshots_needed, [3, 3], "the snapshot is requested again");
 }
 
 /// A follower acknowledges nothing until the snapshot's mark is durable in its log.

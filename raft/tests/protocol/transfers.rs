@@ -24,7 +24,7 @@ fn transfer_and_membership_change_exclude_each_other() {
     cluster.settle();
     let next = cluster.change(2, &[2], &[]);
     cluster.settle();
-    assert!(cluster.is_completed(2, next), "and nothing stays blocked");
+    assert!(cluster.is_completed(2, next), "a change succeeds after the transfer");
 }
 
 /// A delayed `TimeoutNow` starts an ordinary election. A `TimeoutNow` of an earlier term is ignored.
@@ -52,7 +52,7 @@ fn transfer_to_member_with_stalled_disk_fails() {
     cluster.hung.insert(2);
     let transfer = cluster.transfer(1, Some(2));
     cluster.settle();
-    assert!(cluster.take(is_vote_request).is_empty(), "its own vote is not durable");
+    assert!(cluster.take(is_vote_request).is_empty(), "the target's own vote is not durable");
     cluster.run(3 * timing().election_timeout_max);
     let leader = cluster.leader().expect("one of the others leads");
     assert!(leader != 2 && !cluster.is_completed(1, transfer));

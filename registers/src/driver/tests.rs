@@ -21,7 +21,7 @@ use tracing::{Event, Metadata, Subscriber};
 use super::{Call, Driver, decode_frame};
 use crate::{REQUESTS_MAX, RegisterError};
 
-const US: NodeId = NodeId(1);
+const THIS_NODE: NodeId = NodeId(1);
 
 /// The state of the mock log, transport and clock.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ struct MockState {
     arrivals: Vec<TransportEvent>,
     /// An event that the transport delivers whenever `arrivals` is empty.
     endless: Option<TransportEvent>,
-    taken: usize,
+    events_delivered: usize,
     sent: Vec<(NodeId, Message)>,
     frame_bytes_max: usize,
 }
@@ -82,7 +82,7 @@ impl Mock {
     }
 
     /// Returns the state machine that a restart would recover from the durable writes.
-    fn after_a_crash(&self) -> Registers {
+    fn recover_after_crash(&self) -> Registers {
         let (state, mut summary, mut entries) = (self.lock(), LogSummary::default(), Vec::new());
         let durable = state.written.iter().filter(|(seq, _)| *seq <= state.durable);
         for op in durable.flat_map(|(_, batch)| batch.ops()) {
@@ -124,8 +124,8 @@ impl LogStorage for Mock {
 
     fn room(&self) -> DiskSpace {
         let mut state = self.lock();
-        let then = state.next_space.take().unwrap_or(state.space);
-        std::mem::replace(&mut state.space, then)
+        let next_space = state.next_space.take().unwrap_or(state.space);
+        std::mem::replace(&mut state.space, next_space)
     }
 
     fn reader(&self) -> MemoryReader {
@@ -150,7 +150,7 @@ impl Transport for Mock {
     fn poll_arrival(&mut self, _: &mut Context<'_>) -> Poll<TransportEvent> {
         let mut state = self.lock();
         let next = state.arrivals.pop().or_else(|| state.endless.clone());
-        state.taken += usize::from(next.is_some());
+        state.events_delivered += usize::from(next.is_some());
         next.map_or(Poll::Pending, Poll::Ready)
     }
 
@@ -183,7 +183,7 @@ impl Timer for Mock {
 fn recover_member(summary: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let times = (Timeouts::default(), Time::ZERO, 7);
-    Registers::recover((US, StoreId::default()), members, (summary, entries), times).unwrap()
+    Registers::recover((THIS_NODE, StoreId::default()), members, (summary, entries), times).unwrap()
 }
 
 /// A driver on the mocks, and the sender for its requests.
@@ -204,7 +204,7 @@ impl Harness {
             reported: WriteSeq(0),
             arrivals: Vec::new(),
             endless: None,
-            taken: 0,
+            events_delivered: 0,
             sent: Vec::new(),
             frame_bytes_max: usize::MAX,
         };
@@ -212,7 +212,7 @@ impl Harness {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let core = recover_member(&LogSummary::default(), &[]);
         let (log, transport, clock) = (mock.clone(), mock.clone(), Arc::new(mock.clone()));
-        let driver = Driver::new(core, US, StoreId::default(), log, transport, clock, receiver);
+        let driver = Driver::new(core, THIS_NODE, StoreId::default(), log, transport, clock, receiver);
         Self { driver, mock, requests }
     }
 
@@ -279,7 +279,7 @@ fn held_promise_after_higher_promise_is_dropped() {
 fn sent_promises_and_acceptances_survive_any_crash() {
     let (mut promises, mut acceptances) = (0, 0);
     for seed in 0..40 {
-        let (mut harness, mut prng) = (Harness::new(), Prng::of(seed, US));
+        let (mut harness, mut prng) = (Harness::new(), Prng::of(seed, THIS_NODE));
         for _ in 0..150 {
             let (key, from) = (["a", "b", "c"][prng.below(3) as usize], 2 + prng.below(2));
             let round = 1 + prng.below(12);
@@ -311,7 +311,7 @@ fn sent_promises_and_acceptances_survive_any_crash() {
             if sent.is_empty() {
                 continue;
             }
-            let recovered = harness.mock.after_a_crash();
+            let recovered = harness.mock.recover_after_crash();
             for (_, Message { key, ballot, body }) in sent {
                 let (promised, accepted) = recovered.cell(&key).unwrap_or_default();
                 match body {
@@ -320,8 +320,8 @@ fn sent_promises_and_acceptances_survive_any_crash() {
                         promises += 1;
                     }
                     Body::Accept(_) | Body::Accepted => {
-                        let held = accepted.is_some_and(|accepted| accepted.ballot >= ballot);
-                        assert!(held, "seed {seed}: {body:?} of {key:?}");
+                        let is_stored = accepted.is_some_and(|accepted| accepted.ballot >= ballot);
+                        assert!(is_stored, "seed {seed}: {body:?} of {key:?}");
                         acceptances += 1;
                     }
                     _ => {}
@@ -338,11 +338,14 @@ fn driver_with_stalled_log_applies_backpressure() {
     harness.mock.receive(2, "a", 1, Body::Prepare);
     harness.mock.lock().endless = Some(frame(2, "a", Generation::ZERO, Body::Look));
     (0..50).for_each(|_| harness.run());
-    let taken = harness.mock.lock().taken;
-    assert!(taken < 20_000, "{taken}");
+    let events_delivered = harness.mock.lock().events_delivered;
+    assert!(events_delivered < 20_000, "{events_delivered}");
 
     harness.durable(1);
-    assert!(harness.mock.lock().taken > taken, "the driver continues once the log has caught up");
+    assert!(
+        harness.mock.lock().events_delivered > events_delivered,
+        "the driver continues once the log has caught up"
+    );
 }
 
 #[test]
@@ -370,7 +373,7 @@ fn full_disk_drops_only_messages_that_need_a_write() {
     assert_eq!(harness.mock.writes(), writes, "no entry is written");
     let sent = harness.mock.sent();
     assert!(matches!(&sent[..], [(NodeId(3), Message { body: Body::Seen(None), .. })]), "{sent:?}");
-    assert!(receiver.try_recv().unwrap().unwrap().changed, "a majority has accepted it");
+    assert!(receiver.try_recv().unwrap().unwrap().changed, "a majority has accepted the change");
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub(super) struct Draft {
     /// The number of sequences in `rules`.
     pub(super) sequences: u32,
     pub(super) parts: u32,
-    /// The sequences that are being recorded, innermost last.
+    /// The sequences that are being recorded, as (rule, sequence) indices, innermost last.
     pub(super) open: Vec<(usize, usize)>,
     pub(super) enums: Vec<Enum>,
     /// The variants of each enum, keyed by the type name of the enum's visitor.
@@ -19,9 +19,9 @@ pub(super) struct Draft {
     /// The variants to choose once, to reach an enum with variants that are not recorded yet.
     pub(super) path: BTreeMap<usize, usize>,
     /// The structs around the current position, by the type names of their visitors.
-    pub(super) within: Vec<&'static str>,
+    pub(super) enclosing_structs: Vec<&'static str>,
     /// The remaining budget of deserializer calls.
-    pub(super) left: u32,
+    pub(super) calls_left: u32,
     /// Whether an enum turned out to have fewer variants than it declared.
     pub(super) is_miscounted: bool,
 }
@@ -32,6 +32,7 @@ pub(super) struct Enum {
     pub(super) rule: usize,
     /// The enclosing enum and variant in which this enum was first seen.
     pub(super) seen_in: Option<(usize, usize)>,
+    /// Whether a variant of this enum is being recorded.
     pub(super) is_open: bool,
     /// Whether the search has failed to reach the enum's remaining variants.
     pub(super) is_given_up: bool,
@@ -43,15 +44,17 @@ pub(super) struct Variants {
     /// The declared number of variants. Aliases can make the number too high.
     pub(super) count: usize,
     /// A variant with which a recursive value ends.
-    pub(super) ends: Option<usize>,
-    /// The number of variants tried in the search for `ends`.
+    pub(super) terminal: Option<usize>,
+    /// The number of variants tried in the search for `terminal`.
     pub(super) tried: usize,
 }
 
 impl Draft {
     /// Returns whether the enum has unrecorded variants that can be recorded now.
-    pub(super) fn has_more(&self, it: &Enum) -> bool {
-        !it.is_open && !it.is_given_up && self.rules[it.rule].len() < self.variants[it.name].count
+    pub(super) fn has_unrecorded_variants(&self, enumeration: &Enum) -> bool {
+        !enumeration.is_open
+            && !enumeration.is_given_up
+            && self.rules[enumeration.rule].len() < self.variants[enumeration.name].count
     }
 
     pub(super) fn begin_rule(&mut self) -> (usize, usize) {
@@ -68,12 +71,12 @@ impl Draft {
     }
 
     /// Closes the open sequences at the end of a value, or where the rest is unknown.
-    pub(super) fn end(&mut self, is_whole: bool) {
-        for (rule, sequence) in self.open.drain(..).filter(|_| !is_whole) {
+    pub(super) fn end(&mut self, is_complete: bool) {
+        for (rule, sequence) in self.open.drain(..).filter(|_| !is_complete) {
             self.rules[rule][sequence].push(Part::Unknown);
         }
-        self.enums.iter_mut().for_each(|it| it.is_open = false);
-        self.within.clear();
+        self.enums.iter_mut().for_each(|enumeration| enumeration.is_open = false);
+        self.enclosing_structs.clear();
     }
 
     /// Sets `path` to the variants of the enclosing enums that lead to the enum `target`.
@@ -92,15 +95,15 @@ impl Draft {
         self.rules[self.enums[target].rule].clear();
     }
 
-    /// Returns the index of the enum `name`. If the enum is new and `is_written`, adds it with its enclosing variant `seen_in`.
+    /// Returns the index of the enum `name`. If the enum is new and `is_recording`, adds it with its enclosing variant `seen_in`.
     pub(super) fn find_enum(
         &mut self,
         name: &'static str,
-        is_written: bool,
+        is_recording: bool,
         seen_in: Option<(usize, usize)>,
     ) -> Option<usize> {
-        let found = self.enums.iter().position(|it| it.name == name);
-        if found.is_some() || !is_written {
+        let found = self.enums.iter().position(|enumeration| enumeration.name == name);
+        if found.is_some() || !is_recording {
             return found;
         }
         let rule = self.rules.len();
@@ -112,7 +115,7 @@ impl Draft {
     /// Returns the variant to choose next, and whether that variant is not recorded yet.
     pub(super) fn choose(&mut self, name: &'static str, found: Option<usize>) -> (usize, bool) {
         if let Some(found) = found {
-            if self.has_more(&self.enums[found]) {
+            if self.has_unrecorded_variants(&self.enums[found]) {
                 return (self.rules[self.enums[found].rule].len(), true);
             }
             if let Some(variant) = self.path.remove(&found) {
@@ -120,7 +123,7 @@ impl Draft {
             }
         }
         let variants = self.variants.entry(name).or_default();
-        let variant = variants.ends.unwrap_or_else(|| {
+        let variant = variants.terminal.unwrap_or_else(|| {
             variants.tried += 1;
             (variants.tried - 1) % variants.count.max(1)
         });

@@ -100,17 +100,17 @@ impl PayloadSchema {
 
     /// Returns which values a program with this schema can decode, of the values written by a program with the schema `other`.
     pub fn reads(&self, other: &Self) -> Reads {
-        let (mut reads, mut seen, mut open) = (Reads::All, BTreeSet::new(), vec![(0, 0)]);
-        while let Some((own, others)) = open.pop() {
-            let (Some(variants), Some(written)) = (self.rule(own), other.rule(others)) else { continue };
-            if !seen.insert((own, others)) {
+        let (mut reads, mut seen, mut pending) = (Reads::All, BTreeSet::new(), vec![(0, 0)]);
+        while let Some((reader, writer)) = pending.pop() {
+            let (Some(variants), Some(written)) = (self.rule(reader), other.rule(writer)) else { continue };
+            if !seen.insert((reader, writer)) {
                 continue;
             }
             if variants.len() < written.len() {
                 reads = Reads::KnownVariants;
             }
-            for (own, others) in variants.iter().zip(written) {
-                if !sequences_match(own, others, &mut open) {
+            for (reader, writer) in variants.iter().zip(written) {
+                if !sequences_match(reader, writer, &mut pending) {
                     return Reads::Nothing;
                 }
             }
@@ -144,15 +144,15 @@ impl PayloadSchema {
             Part::F32 => skip_bytes(bytes, 4),
             Part::F64 => skip_bytes(bytes, 8),
             Part::Char | Part::Text => {
-                let len = number(bytes)?;
+                let len = read_varint(bytes)?;
                 skip_bytes(bytes, len)
             }
-            Part::Option(rule) => match number(bytes)? {
+            Part::Option(rule) => match read_varint(bytes)? {
                 0 => Ok(()),
                 _ => self.skip_rule(rule, 0, bytes, depth),
             },
             Part::List(rule) => {
-                for _ in 0..number(bytes)? {
+                for _ in 0..read_varint(bytes)? {
                     let before = bytes.len();
                     self.skip_rule(rule, 0, bytes, depth)?;
                     if bytes.len() == before {
@@ -162,24 +162,24 @@ impl PayloadSchema {
                 Ok(())
             }
             Part::Enum(rule) => {
-                let variant = number(bytes)?;
+                let variant = read_varint(bytes)?;
                 self.skip_rule(rule, variant, bytes, depth)
             }
             Part::Unknown => Err(ParseStop::Undetermined),
-            _ => number(bytes).map(drop),
+            _ => read_varint(bytes).map(drop),
         }
     }
 }
 
-/// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to to `open`, for later comparison.
-fn sequences_match(own: &[Part], others: &[Part], open: &mut Vec<(u16, u16)>) -> bool {
-    for at in 0..own.len().max(others.len()) {
-        match (own.get(at), others.get(at)) {
+/// Returns whether the known parts of 2 sequences are equal. Adds the rules that the parts refer to to `pending`, for later comparison.
+fn sequences_match(reader: &[Part], writer: &[Part], pending: &mut Vec<(u16, u16)>) -> bool {
+    for at in 0..reader.len().max(writer.len()) {
+        match (reader.get(at), writer.get(at)) {
             (Some(Part::Unknown), _) | (_, Some(Part::Unknown)) => return true,
-            (Some(Part::Option(own)), Some(Part::Option(others)))
-            | (Some(Part::List(own)), Some(Part::List(others)))
-            | (Some(Part::Enum(own)), Some(Part::Enum(others))) => open.push((*own, *others)),
-            (own, others) if own == others => {}
+            (Some(Part::Option(reader)), Some(Part::Option(writer)))
+            | (Some(Part::List(reader)), Some(Part::List(writer)))
+            | (Some(Part::Enum(reader)), Some(Part::Enum(writer))) => pending.push((*reader, *writer)),
+            (reader, writer) if reader == writer => {}
             _ => return false,
         }
     }
@@ -193,7 +193,7 @@ fn skip_bytes(bytes: &mut &[u8], len: u64) -> Result<(), ParseStop> {
 }
 
 /// Reads a varint, and returns its lowest 64 bits.
-fn number(bytes: &mut &[u8]) -> Result<u64, ParseStop> {
+fn read_varint(bytes: &mut &[u8]) -> Result<u64, ParseStop> {
     let mut number = 0;
     for shift in (0..).step_by(7) {
         let (byte, rest) = bytes.split_first().ok_or(ParseStop::Undetermined)?;

@@ -28,10 +28,10 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
     if cfg!(panic = "abort") {
         return PayloadSchema::default();
     }
-    let mut draft = Draft { left: CALLS_MAX, ..Draft::default() };
+    let mut draft = Draft { calls_left: CALLS_MAX, ..Draft::default() };
     loop {
         let known = draft.sequences;
-        let target = draft.enums.iter().position(|it| draft.has_more(it));
+        let target = draft.enums.iter().position(|it| draft.has_unrecorded_variants(it));
         if !draft.rules.is_empty() && target.is_none() {
             break;
         }
@@ -40,12 +40,12 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
         let recorder = Recorder { position: Position { into, ..Position::default() }, draft: &mut draft };
         // The user's code runs here, and may panic at a placeholder.
         let read = catch_unwind(AssertUnwindSafe(|| T::deserialize(recorder).map(drop)));
-        if draft.left == 0 {
+        if draft.calls_left == 0 {
             return PayloadSchema::default();
         }
         if std::mem::take(&mut draft.is_miscounted) {
             // Starts again, now that the number of variants is known.
-            draft = Draft { left: draft.left, variants: draft.variants, ..Draft::default() };
+            draft = Draft { calls_left: draft.calls_left, variants: draft.variants, ..Draft::default() };
             continue;
         }
         draft.end(matches!(read, Ok(Ok(()))));
@@ -60,11 +60,11 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
 /// The position in the type that is being deserialized.
 #[derive(Clone, Copy, Default)]
 struct Position {
-    /// The sequence to record into; `None` if the position is known already.
+    /// The (rule, sequence) indices to record into; `None` if the position is known already.
     into: Option<(usize, usize)>,
     /// The enum and variant that contain this position.
-    of: Option<(usize, usize)>,
-    /// The index in [`Draft::within`] from which on a repeated struct counts as recursion.
+    enclosing_variant: Option<(usize, usize)>,
+    /// The index in [`Draft::enclosing_structs`] from which on a repeated struct counts as recursion.
     outermost: usize,
     /// Whether the position is inside a struct that is nested in a struct of the same type. Lists are empty there.
     is_within_itself: bool,
@@ -79,38 +79,38 @@ struct Recorder<'a> {
 
 impl Recorder<'_> {
     fn record_part(&mut self, part: Part) -> Result<(), Error> {
-        self.draft.left = self.draft.left.saturating_sub(1);
+        self.draft.calls_left = self.draft.calls_left.saturating_sub(1);
         if let Some((rule, sequence)) = self.position.into {
             self.draft.rules[rule][sequence].push(part);
             self.draft.parts += 1;
         }
         if self.draft.parts > PARTS_MAX {
-            self.draft.left = 0;
+            self.draft.calls_left = 0;
         }
         self.check_depth()
     }
 
     fn check_depth(&self) -> Result<(), Error> {
-        let has_end = self.draft.left > 0 && self.position.depth <= DEPTH_MAX;
-        if has_end { Ok(()) } else { Err(Error::custom("the type has no end")) }
+        let is_within_limits = self.draft.calls_left > 0 && self.position.depth <= DEPTH_MAX;
+        if is_within_limits { Ok(()) } else { Err(Error::custom("the type has no end")) }
     }
 
-    fn at(&mut self, position: Position) -> Recorder<'_> {
+    fn child_at(&mut self, position: Position) -> Recorder<'_> {
         Recorder { draft: self.draft, position: Position { depth: self.position.depth + 1, ..position } }
     }
 
-    fn within(&mut self) -> Recorder<'_> {
-        self.at(self.position)
+    fn child(&mut self) -> Recorder<'_> {
+        self.child_at(self.position)
     }
 
     /// Records the fields of a struct.
     fn in_struct<V, T>(&mut self, visit: impl FnOnce(Recorder<'_>) -> Result<T, Error>) -> Result<T, Error> {
         self.check_depth()?;
         let (name, mut position) = (type_name::<V>(), self.position);
-        position.is_within_itself |= self.draft.within[position.outermost..].contains(&name);
-        self.draft.within.push(name);
-        let value = visit(self.at(position))?;
-        self.draft.within.pop();
+        position.is_within_itself |= self.draft.enclosing_structs[position.outermost..].contains(&name);
+        self.draft.enclosing_structs.push(name);
+        let value = visit(self.child_at(position))?;
+        self.draft.enclosing_structs.pop();
         Ok(value)
     }
 
@@ -121,7 +121,7 @@ impl Recorder<'_> {
         visit: impl FnOnce(Option<Recorder<'_>>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let is_new = self.position.into.is_some();
-        self.record_part(part(if is_new { number(self.draft.rules.len()) } else { 0 }))?;
+        self.record_part(part(if is_new { rule_index(self.draft.rules.len()) } else { 0 }))?;
         if self.position.is_within_itself {
             if is_new {
                 self.draft.rules.push(Vec::new());
@@ -129,7 +129,7 @@ impl Recorder<'_> {
             return visit(None);
         }
         let into = is_new.then(|| self.draft.begin_rule());
-        let value = visit(Some(self.at(Position { into, ..self.position })))?;
+        let value = visit(Some(self.child_at(Position { into, ..self.position })))?;
         if is_new {
             self.draft.open.pop();
         }
@@ -137,7 +137,7 @@ impl Recorder<'_> {
     }
 }
 
-fn number(rule: usize) -> u16 {
+fn rule_index(rule: usize) -> u16 {
     u16::try_from(rule).unwrap_or(u16::MAX)
 }
 
@@ -159,7 +159,7 @@ macro_rules! simple {
 impl<'de> Deserializer<'de> for Recorder<'_> {
     type Error = Error;
 
-    // 1, because some numbers are never 0.
+    // The placeholder number is 1, because types such as `NonZeroU32` reject 0.
     simple! {
         deserialize_bool Bool visit_bool false;
         deserialize_i8 I8 visit_i8 1;
@@ -213,7 +213,7 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     where
         V: Visitor<'de>,
     {
-        self.in_struct::<V, _>(|within| visitor.visit_newtype_struct(within))
+        self.in_struct::<V, _>(|inner| visitor.visit_newtype_struct(inner))
     }
 
     fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
@@ -224,11 +224,11 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-        self.nested(Part::List, |element| visitor.visit_seq(Parts { left: 1, of: element }))
+        self.nested(Part::List, |element| visitor.visit_seq(Parts { remaining: 1, recorder: element }))
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(mut self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Parts { left: len, of: Some(self.within()) })
+        visitor.visit_seq(Parts { remaining: len, recorder: Some(self.child()) })
     }
 
     fn deserialize_tuple_struct<V>(
@@ -240,7 +240,7 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     where
         V: Visitor<'de>,
     {
-        self.in_struct::<V, _>(|within| visitor.visit_seq(Parts { left: len, of: Some(within) }))
+        self.in_struct::<V, _>(|inner| visitor.visit_seq(Parts { remaining: len, recorder: Some(inner) }))
     }
 
     fn deserialize_struct<V>(
@@ -256,7 +256,7 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-        self.nested(Part::List, |element| visitor.visit_map(Parts { left: 1, of: element }))
+        self.nested(Part::List, |element| visitor.visit_map(Parts { remaining: 1, recorder: element }))
     }
 
     fn deserialize_enum<V>(
@@ -271,26 +271,31 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
         let name = type_name::<V>();
         let known = self.draft.variants.entry(name);
         known.or_insert_with(|| Variants { count: variants.len(), ..Variants::default() });
-        let found = self.draft.find_enum(name, self.position.into.is_some(), self.position.of);
+        let found = self.draft.find_enum(name, self.position.into.is_some(), self.position.enclosing_variant);
         let rule = found.map_or(0, |found| self.draft.enums[found].rule);
-        self.record_part(Part::Enum(number(rule)))?;
+        self.record_part(Part::Enum(rule_index(rule)))?;
         let (variant, is_new) = self.draft.choose(name, found);
         let mut position = Position { into: None, ..self.position };
         if let Some(found) = found.filter(|_| is_new) {
             self.draft.enums[found].is_open = true;
             let into = Some(self.draft.begin_sequence(rule));
-            let outermost = self.draft.within.len();
-            position = Position { into, of: Some((found, variant)), outermost, ..Position::default() };
+            let outermost = self.draft.enclosing_structs.len();
+            position = Position {
+                into,
+                enclosing_variant: Some((found, variant)),
+                outermost,
+                ..Position::default()
+            };
         }
         let depth = self.position.depth + 1;
-        let of = Recorder { draft: self.draft, position: Position { depth, ..position } };
-        let value = visitor.visit_enum(Variant { name, at: variant, of })?;
+        let recorder = Recorder { draft: self.draft, position: Position { depth, ..position } };
+        let value = visitor.visit_enum(Variant { name, index: variant, recorder })?;
         if let Some(found) = found.filter(|_| is_new) {
             self.draft.enums[found].is_open = false;
             self.draft.open.pop();
         }
         let known = self.draft.variants.entry(name).or_default();
-        known.ends.get_or_insert(variant);
+        known.terminal.get_or_insert(variant);
         Ok(value)
     }
 
@@ -299,19 +304,21 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 }
 
-/// Access to the `left` remaining elements of a compound value. Yields no element if there is no recorder.
+/// Access to the `remaining` remaining elements of a compound value. Yields no element if there is no recorder.
 struct Parts<'a> {
-    left: usize,
-    of: Option<Recorder<'a>>,
+    remaining: usize,
+    recorder: Option<Recorder<'a>>,
 }
 
 impl<'de> SeqAccess<'de> for Parts<'_> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        let Some((left, of)) = self.left.checked_sub(1).zip(self.of.as_mut()) else { return Ok(None) };
-        self.left = left;
-        seed.deserialize(of.within()).map(Some)
+        let Some((remaining, recorder)) = self.remaining.checked_sub(1).zip(self.recorder.as_mut()) else {
+            return Ok(None);
+        };
+        self.remaining = remaining;
+        seed.deserialize(recorder.child()).map(Some)
     }
 }
 
@@ -323,16 +330,16 @@ impl<'de> MapAccess<'de> for Parts<'_> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        let of = self.of.as_mut().ok_or_else(|| Error::custom("a value without a key"))?;
-        seed.deserialize(of.within())
+        let recorder = self.recorder.as_mut().ok_or_else(|| Error::custom("a value without a key"))?;
+        seed.deserialize(recorder.child())
     }
 }
 
-/// Access to the variant with the index `at` of the enum `name`.
+/// Access to the variant with the index `index` of the enum `name`.
 struct Variant<'a> {
     name: &'static str,
-    at: usize,
-    of: Recorder<'a>,
+    index: usize,
+    recorder: Recorder<'a>,
 }
 
 impl<'de> EnumAccess<'de> for Variant<'_> {
@@ -340,11 +347,12 @@ impl<'de> EnumAccess<'de> for Variant<'_> {
     type Variant = Self;
 
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
-        let number: U32Deserializer<Error> = u32::try_from(self.at).unwrap_or(u32::MAX).into_deserializer();
+        let number: U32Deserializer<Error> =
+            u32::try_from(self.index).unwrap_or(u32::MAX).into_deserializer();
         let value = seed.deserialize(number);
-        if value.is_err() && self.at > 0 {
-            self.of.draft.variants.entry(self.name).or_default().count = self.at;
-            self.of.draft.is_miscounted = true;
+        if value.is_err() && self.index > 0 {
+            self.recorder.draft.variants.entry(self.name).or_default().count = self.index;
+            self.recorder.draft.is_miscounted = true;
         }
         Ok((value?, self))
     }
@@ -358,11 +366,11 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(self.of)
+        seed.deserialize(self.recorder)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        self.of.deserialize_tuple(len, visitor)
+        self.recorder.deserialize_tuple(len, visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -370,6 +378,6 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.of.deserialize_tuple(fields.len(), visitor)
+        self.recorder.deserialize_tuple(fields.len(), visitor)
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
     output: F,
 ) -> Result<Option<Mismatch>, Stop> {
     let out = postcard::Serializer { output };
-    let mut checker = Checker { out, schema, format, place: ("", ""), mismatch: None };
+    let mut checker = Checker { out, schema, format, location: ("", ""), mismatch: None };
     value.serialize(Position { checker: &mut checker, node: schema.root(), nesting: Nesting::default() })?;
     Ok(checker.mismatch)
 }
@@ -34,48 +34,48 @@ pub(super) struct Checker<F: Flavor> {
     pub(super) schema: &'static Schema,
     pub(super) format: Format,
     /// The type and member that were entered last.
-    pub(super) place: (&'static str, &'static str),
+    pub(super) location: (&'static str, &'static str),
     mismatch: Option<Mismatch>,
 }
 
 impl<F: Flavor> Checker<F> {
     /// Records a mismatch. The value may still decode correctly.
     #[cold]
-    pub(super) fn suspect(&mut self, cause: Cause) {
+    pub(super) fn record_mismatch(&mut self, cause: Cause) {
         if self.mismatch.is_none_or(|known| known.cause < cause) {
-            self.mismatch = Some(Mismatch { cause, place: self.place, format: self.format });
+            self.mismatch = Some(Mismatch { cause, location: self.location, format: self.format });
         }
     }
 
     /// Returns the error for a value that certainly does not decode.
     #[cold]
     pub(super) fn refuse(&self, cause: Cause) -> Stop {
-        Stop::refused(Mismatch { cause, place: self.place, format: self.format })
+        Stop::refused(Mismatch { cause, location: self.location, format: self.format })
     }
 
     /// Handles a call that does not match its node.
     #[cold]
-    fn unexpected(&mut self, node: &Node) -> Result<(), Stop> {
+    fn on_unexpected_call(&mut self, node: &Node) -> Result<(), Stop> {
         match node {
             Node::Unchecked => {}
-            Node::Unread => self.suspect(Cause::Fields),
-            Node::Unknown => self.suspect(Cause::Unverified),
-            Node::Any(_) if self.format == Format::Json => self.suspect(Cause::Ambiguous),
+            Node::Unread => self.record_mismatch(Cause::Fields),
+            Node::Unknown => self.record_mismatch(Cause::Unverified),
+            Node::Any(_) if self.format == Format::Json => self.record_mismatch(Cause::Ambiguous),
             Node::Any(JSON_VALUE) => return Err(self.refuse(Cause::SelfDescribing(JSON_VALUE))),
             // Not certain: with `tag` and `content`, postcard decodes a newtype variant without `deserialize_any`.
-            Node::Any(name) => self.suspect(Cause::SelfDescribing(name)),
-            _ => self.suspect(Cause::OtherType),
+            Node::Any(name) => self.record_mismatch(Cause::SelfDescribing(name)),
+            _ => self.record_mismatch(Cause::OtherType),
         }
         Ok(())
     }
 
     /// Handles a variant that is decoded from a different index, or not at all. JSON selects variants by name.
     #[cold]
-    fn misplaced(&mut self, variants: &'static [Member], name: &'static str) -> &'static Node {
+    fn on_misplaced_variant(&mut self, variants: &'static [Member], name: &'static str) -> &'static Node {
         match variants.iter().find(|variant| variant.names.contains(&name)) {
             Some(variant) if self.format == Format::Json => return self.schema.node(variant.node),
-            Some(_) => self.suspect(Cause::VariantIndex),
-            None => self.suspect(Cause::VariantName),
+            Some(_) => self.record_mismatch(Cause::VariantIndex),
+            None => self.record_mismatch(Cause::VariantName),
         }
         &Node::Unchecked
     }
@@ -117,13 +117,13 @@ impl<'a, F: Flavor> Position<'a, F> {
     fn expect(&mut self, scalar: Scalar) -> Result<(), Stop> {
         match self.node {
             Node::Scalar(read) if *read == scalar => Ok(()),
-            node => self.checker.unexpected(node),
+            node => self.checker.on_unexpected_call(node),
         }
     }
 
     /// Checks a float. JSON cannot represent NaN or infinity.
     #[inline]
-    fn float(&mut self, scalar: Scalar, is_finite: bool) -> Result<(), Stop> {
+    fn check_float(&mut self, scalar: Scalar, is_finite: bool) -> Result<(), Stop> {
         if !is_finite && self.is_json() {
             Err(self.checker.refuse(Cause::NotFinite))
         } else {
@@ -133,9 +133,9 @@ impl<'a, F: Flavor> Position<'a, F> {
 
     /// Checks a value that JSON writes as `null`, which is ambiguous inside `Some`.
     #[inline]
-    fn null(&mut self) {
+    fn check_null(&mut self) {
         if self.nesting.is_in_some && self.is_json() {
-            self.checker.suspect(Cause::SomeNull);
+            self.checker.record_mismatch(Cause::SomeNull);
         }
     }
 
@@ -145,7 +145,7 @@ impl<'a, F: Flavor> Position<'a, F> {
         if self.is_json() {
             self.nesting = Nesting { depth: self.nesting.depth.saturating_add(1), is_in_some: false };
             if self.nesting.depth > JSON_DEPTH_MAX {
-                self.checker.suspect(Cause::Depth);
+                self.checker.record_mismatch(Cause::Depth);
             }
         }
     }
@@ -153,14 +153,14 @@ impl<'a, F: Flavor> Position<'a, F> {
     /// Writes a variant's index, and returns the position of its content.
     #[inline]
     fn variant(mut self, owner: &'static str, index: u32, name: &'static str) -> Result<Self, Stop> {
-        self.checker.place = (owner, name);
+        self.checker.location = (owner, name);
         self.descend();
         self.node = match self.node {
             Node::Enum(variants) => match variants.get(index as usize) {
                 Some(variant) if variant.names.contains(&name) => self.checker.schema.node(variant.node),
-                _ => self.checker.misplaced(variants, name),
+                _ => self.checker.on_misplaced_variant(variants, name),
             },
-            node => self.checker.unexpected(node).map(|()| &Node::Unchecked)?,
+            node => self.checker.on_unexpected_call(node).map(|()| &Node::Unchecked)?,
         };
         self.checker.out.serialize_unit_variant(owner, index, name)?;
         Ok(self)
@@ -172,14 +172,14 @@ impl<'a, F: Flavor> Position<'a, F> {
         self.descend();
         match len {
             Some(_) => _ = self.checker.out.serialize_seq(len)?,
-            None if self.is_json() => self.checker.suspect(Cause::Ambiguous),
+            None if self.is_json() => self.checker.record_mismatch(Cause::Ambiguous),
             None => return Err(self.checker.refuse(Cause::UnknownLength)),
         }
         let [element, value] = match nodes {
             Some(nodes) => nodes.map(|node| self.checker.schema.node(node)),
-            None => self.checker.unexpected(self.node).map(|()| [&Node::Unchecked; 2])?,
+            None => self.checker.on_unexpected_call(self.node).map(|()| [&Node::Unchecked; 2])?,
         };
-        Ok(Elements { of: self, element, value, left: len.unwrap_or_default() })
+        Ok(Elements { position: self, element, value, remaining: len.unwrap_or_default() })
     }
 }
 
@@ -222,20 +222,20 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
 
     #[inline]
     fn serialize_f32(mut self, value: f32) -> Result<(), Stop> {
-        self.float(Scalar::F32, value.is_finite())?;
+        self.check_float(Scalar::F32, value.is_finite())?;
         Ok(self.checker.out.serialize_f32(value)?)
     }
 
     #[inline]
     fn serialize_f64(mut self, value: f64) -> Result<(), Stop> {
-        self.float(Scalar::F64, value.is_finite())?;
+        self.check_float(Scalar::F64, value.is_finite())?;
         Ok(self.checker.out.serialize_f64(value)?)
     }
 
     #[inline]
     fn serialize_str(mut self, value: &str) -> Result<(), Stop> {
         if self.is_json() && value.starts_with(JSON_RESERVED) {
-            self.checker.suspect(Cause::Ambiguous);
+            self.checker.record_mismatch(Cause::Ambiguous);
         }
         self.expect(Scalar::String)?;
         Ok(self.checker.out.serialize_str(value)?)
@@ -248,9 +248,9 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
 
     #[inline]
     fn serialize_none(mut self) -> Result<(), Stop> {
-        self.null();
+        self.check_null();
         if !matches!(self.node, Node::Option(_)) {
-            self.checker.unexpected(self.node)?;
+            self.checker.on_unexpected_call(self.node)?;
         }
         Ok(self.checker.out.serialize_none()?)
     }
@@ -259,7 +259,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), Stop> {
         self.node = match self.node {
             Node::Option(content) => self.checker.schema.node(*content),
-            node => self.checker.unexpected(node).map(|()| &Node::Unchecked)?,
+            node => self.checker.on_unexpected_call(node).map(|()| &Node::Unchecked)?,
         };
         self.nesting.is_in_some = true;
         self.checker.out.serialize_some(&())?;
@@ -268,7 +268,7 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
 
     #[inline]
     fn serialize_unit(mut self) -> Result<(), Stop> {
-        self.null();
+        self.check_null();
         if matches!(self.node, Node::Unread) && !self.is_json() {
             return Ok(());
         }
@@ -316,20 +316,20 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     #[inline]
     fn serialize_tuple(mut self, len: usize) -> Result<Tuple<'a, F>, Stop> {
         self.descend();
-        let left: &[_] = match self.node {
+        let remaining: &[_] = match self.node {
             Node::Tuple(elements) if elements.len() == len => elements,
             Node::Tuple(_) => {
-                self.checker.suspect(Cause::Elements);
+                self.checker.record_mismatch(Cause::Elements);
                 &[]
             }
-            node => self.checker.unexpected(node).map(|()| &[])?,
+            node => self.checker.on_unexpected_call(node).map(|()| &[])?,
         };
-        Ok(Tuple { of: self, left })
+        Ok(Tuple { position: self, remaining })
     }
 
     #[inline]
     fn serialize_tuple_struct(self, owner: &'static str, len: usize) -> Result<Tuple<'a, F>, Stop> {
-        self.checker.place = (owner, "");
+        self.checker.location = (owner, "");
         self.serialize_tuple(len)
     }
 
@@ -347,14 +347,14 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     #[inline]
     fn serialize_struct(mut self, owner: &'static str, _: usize) -> Result<Fields<'a, F>, Stop> {
         self.descend();
-        let left = match self.node {
+        let remaining = match self.node {
             Node::Struct(fields) => Some(fields.as_slice()),
             node => {
-                self.checker.place = (owner, "");
-                self.checker.unexpected(node).map(|()| None)?
+                self.checker.location = (owner, "");
+                self.checker.on_unexpected_call(node).map(|()| None)?
             }
         };
-        Ok(Fields { of: self, owner, left })
+        Ok(Fields { position: self, owner, remaining })
     }
 
     #[inline]

@@ -10,12 +10,12 @@ use super::schema::{Member, Node, NodeIndex, Scalar};
 
 /// The checking serializer for a sequence or a map.
 pub(super) struct Elements<'a, F: Flavor> {
-    pub(super) of: Position<'a, F>,
+    pub(super) position: Position<'a, F>,
     /// The node of an element or key.
     pub(super) element: &'static Node,
     pub(super) value: &'static Node,
     /// The declared length minus the elements so far.
-    pub(super) left: usize,
+    pub(super) remaining: usize,
 }
 
 impl<F: Flavor> ser::SerializeSeq for Elements<'_, F> {
@@ -24,14 +24,14 @@ impl<F: Flavor> ser::SerializeSeq for Elements<'_, F> {
 
     #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
-        self.left = self.left.wrapping_sub(1);
-        element.serialize(self.of.part(self.element))
+        self.remaining = self.remaining.wrapping_sub(1);
+        element.serialize(self.position.part(self.element))
     }
 
     #[inline]
     fn end(self) -> Result<(), Stop> {
-        if self.left != 0 {
-            self.of.checker.suspect(Cause::OtherType);
+        if self.remaining != 0 {
+            self.position.checker.record_mismatch(Cause::OtherType);
         }
         Ok(())
     }
@@ -48,7 +48,7 @@ impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
 
     #[inline]
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
-        value.serialize(self.of.part(self.value))
+        value.serialize(self.position.part(self.value))
     }
 
     #[inline]
@@ -59,9 +59,9 @@ impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
 
 /// The checking serializer for a tuple, tuple struct or tuple variant.
 pub(super) struct Tuple<'a, F: Flavor> {
-    pub(super) of: Position<'a, F>,
+    pub(super) position: Position<'a, F>,
     /// The nodes of the remaining elements.
-    pub(super) left: &'static [NodeIndex],
+    pub(super) remaining: &'static [NodeIndex],
 }
 
 macro_rules! tuples {
@@ -72,9 +72,9 @@ macro_rules! tuples {
 
             #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
-                let schema = self.of.checker.schema;
-                let node = self.left.split_off_first().map_or(&Node::Unchecked, |node| schema.node(*node));
-                element.serialize(self.of.part(node))
+                let schema = self.position.checker.schema;
+                let node = self.remaining.split_off_first().map_or(&Node::Unchecked, |node| schema.node(*node));
+                element.serialize(self.position.part(node))
             }
 
             #[inline]
@@ -93,21 +93,23 @@ tuples! {
 
 /// The checking serializer for a struct or struct variant.
 pub(super) struct Fields<'a, F: Flavor> {
-    pub(super) of: Position<'a, F>,
+    pub(super) position: Position<'a, F>,
     pub(super) owner: &'static str,
     /// The fields that are still to be read; `None` if the fields are not compared.
-    pub(super) left: Option<&'static [Member]>,
+    pub(super) remaining: Option<&'static [Member]>,
 }
 
 impl<F: Flavor> Fields<'_, F> {
     /// Returns the node that decodes the next field.
     #[inline]
     fn next(&mut self, name: &'static str) -> &'static Node {
-        self.of.checker.place = (self.owner, name);
-        let Some(left) = &mut self.left else { return &Node::Unchecked };
-        match left.split_off_first() {
-            Some(field) if field.names.contains(&name) => return self.of.checker.schema.node(field.node),
-            Some(_) => self.of.checker.suspect(Cause::FieldName),
+        self.position.checker.location = (self.owner, name);
+        let Some(remaining) = &mut self.remaining else { return &Node::Unchecked };
+        match remaining.split_off_first() {
+            Some(field) if field.names.contains(&name) => {
+                return self.position.checker.schema.node(field.node);
+            }
+            Some(_) => self.position.checker.record_mismatch(Cause::FieldName),
             None => return &Node::Unread,
         }
         &Node::Unchecked
@@ -116,9 +118,10 @@ impl<F: Flavor> Fields<'_, F> {
     /// Handles a field that `Serialize` skips. In postcard, skipping is harmless only if `Deserialize` reads no bytes for the field.
     #[cold]
     fn omit(&mut self, name: &'static str) -> Result<(), Stop> {
-        let checker = &mut *self.of.checker;
-        checker.place = (self.owner, name);
-        let field = self.left.and_then(|left| left.iter().find(|field| field.names.contains(&name)));
+        let checker = &mut *self.position.checker;
+        checker.location = (self.owner, name);
+        let field =
+            self.remaining.and_then(|remaining| remaining.iter().find(|field| field.names.contains(&name)));
         let is_read = match field {
             Some(field) => !matches!(checker.schema.node(field.node), Node::Scalar(Scalar::Unit)),
             None => checker.schema.nodes.is_empty(),
@@ -126,8 +129,8 @@ impl<F: Flavor> Fields<'_, F> {
         if is_read && checker.format == Format::Postcard {
             return Err(checker.refuse(Cause::Omitted));
         }
-        checker.suspect(Cause::Omitted);
-        self.left = None;
+        checker.record_mismatch(Cause::Omitted);
+        self.remaining = None;
         Ok(())
     }
 }
@@ -141,7 +144,7 @@ macro_rules! structs {
             #[inline]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Stop> {
                 let node = self.next(name);
-                value.serialize(self.of.part(node))
+                value.serialize(self.position.part(node))
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Stop> {
@@ -150,9 +153,9 @@ macro_rules! structs {
 
             #[inline]
             fn end(self) -> Result<(), Stop> {
-                if let Some([_, ..]) = self.left {
-                    self.of.checker.place = (self.owner, "");
-                    self.of.checker.suspect(Cause::Fields);
+                if let Some([_, ..]) = self.remaining {
+                    self.position.checker.location = (self.owner, "");
+                    self.position.checker.record_mismatch(Cause::Fields);
                 }
                 Ok(())
             }

@@ -50,25 +50,25 @@ impl Fingerprint {
         Self { format, ordered: Mixer(0), unordered: 0, key: 0 }
     }
 
-    fn with(mut self, part: impl Hash) -> Self {
+    fn mix_in(mut self, part: impl Hash) -> Self {
         part.hash(&mut self.ordered);
         self
     }
 
-    fn of<T: Serialize + ?Sized>(&self, value: &T) -> Result<u64, Stop> {
+    fn fingerprint_of<T: Serialize + ?Sized>(&self, value: &T) -> Result<u64, Stop> {
         value.serialize(Self::new(self.format))
     }
 
     fn finish(self) -> u64 {
         let unordered = self.unordered;
-        self.with(unordered).ordered.finish()
+        self.mix_in(unordered).ordered.finish()
     }
 }
 
 macro_rules! scalars {
     ($($serialize:ident $type:ty,)+) => {
         $(fn $serialize(self, value: $type) -> Result<u64, Stop> {
-            Ok(self.with((stringify!($type), value)).finish())
+            Ok(self.mix_in((stringify!($type), value)).finish())
         })+
     };
 }
@@ -93,74 +93,74 @@ impl Serializer for Fingerprint {
     }
 
     fn serialize_str(self, value: &str) -> Result<u64, Stop> {
-        Ok(self.with(("str", value.as_bytes())).finish())
+        Ok(self.mix_in(("str", value.as_bytes())).finish())
     }
 
     fn serialize_f32(self, value: f32) -> Result<u64, Stop> {
-        self.with("f32").serialize_u32(value.to_bits())
+        self.mix_in("f32").serialize_u32(value.to_bits())
     }
 
     fn serialize_f64(self, value: f64) -> Result<u64, Stop> {
-        self.with("f64").serialize_u64(value.to_bits())
+        self.mix_in("f64").serialize_u64(value.to_bits())
     }
 
     fn serialize_none(self) -> Result<u64, Stop> {
-        Ok(self.with("none").finish())
+        Ok(self.mix_in("none").finish())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<u64, Stop> {
-        value.serialize(self.with("some"))
+        value.serialize(self.mix_in("some"))
     }
 
     fn serialize_unit(self) -> Result<u64, Stop> {
-        Ok(self.with("unit").finish())
+        Ok(self.mix_in("unit").finish())
     }
 
     fn serialize_unit_struct(self, name: Name) -> Result<u64, Stop> {
-        self.with(name).serialize_unit()
+        self.mix_in(name).serialize_unit()
     }
 
     fn serialize_unit_variant(self, owner: Name, index: u32, _: Name) -> Result<u64, Stop> {
-        self.with((owner, index)).serialize_unit()
+        self.mix_in((owner, index)).serialize_unit()
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<u64, Stop> {
-        value.serialize(self.with(name))
+        value.serialize(self.mix_in(name))
     }
 
     fn serialize_newtype_variant<T>(self, owner: Name, index: u32, _: Name, value: &T) -> Result<u64, Stop>
     where
         T: Serialize + ?Sized,
     {
-        value.serialize(self.with((owner, index)))
+        value.serialize(self.mix_in((owner, index)))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self, Stop> {
-        Ok(self.with("sequence"))
+        Ok(self.mix_in("sequence"))
     }
 
     fn serialize_tuple(self, len: usize) -> Result<Self, Stop> {
-        Ok(self.with(("tuple", len)))
+        Ok(self.mix_in(("tuple", len)))
     }
 
     fn serialize_tuple_struct(self, name: Name, len: usize) -> Result<Self, Stop> {
-        Ok(self.with((name, len)))
+        Ok(self.mix_in((name, len)))
     }
 
     fn serialize_tuple_variant(self, owner: Name, index: u32, _: Name, len: usize) -> Result<Self, Stop> {
-        Ok(self.with((owner, index, len)))
+        Ok(self.mix_in((owner, index, len)))
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Self, Stop> {
-        Ok(self.with("map"))
+        Ok(self.mix_in("map"))
     }
 
     fn serialize_struct(self, name: Name, _: usize) -> Result<Self, Stop> {
-        Ok(self.with(name))
+        Ok(self.mix_in(name))
     }
 
     fn serialize_struct_variant(self, owner: Name, index: u32, _: Name, _: usize) -> Result<Self, Stop> {
-        Ok(self.with((owner, index)))
+        Ok(self.mix_in((owner, index)))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -176,7 +176,7 @@ macro_rules! ordered {
 
             fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result<(), Stop> {
                 $($name.hash(&mut self.ordered);)?
-                self.of(value)?.hash(&mut self.ordered);
+                self.fingerprint_of(value)?.hash(&mut self.ordered);
                 Ok(())
             }
 
@@ -200,7 +200,7 @@ impl ser::SerializeSeq for Fingerprint {
     type Error = Stop;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), Stop> {
-        self.unordered = self.unordered.wrapping_add(self.of(element)?);
+        self.unordered = self.unordered.wrapping_add(self.fingerprint_of(element)?);
         Ok(())
     }
 
@@ -214,12 +214,12 @@ impl ser::SerializeMap for Fingerprint {
     type Error = Stop;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Stop> {
-        self.key = self.of(key)?;
+        self.key = self.fingerprint_of(key)?;
         Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
-        let entry = value.serialize(Self::new(self.format).with(self.key))?;
+        let entry = value.serialize(Self::new(self.format).mix_in(self.key))?;
         self.unordered = self.unordered.wrapping_add(entry);
         Ok(())
     }

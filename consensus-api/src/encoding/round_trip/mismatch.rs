@@ -27,7 +27,8 @@ pub(crate) enum Cause {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mismatch {
     pub(crate) cause: Cause,
-    pub(crate) place: (&'static str, &'static str),
+    /// The names of the type and of its field or variant. An unknown name is empty.
+    pub(crate) location: (&'static str, &'static str),
     pub(crate) format: Format,
 }
 
@@ -35,7 +36,7 @@ const USE_JSON: &str = "or encode the type as JSON (feature `json`: `Json<T>`, `
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.place {
+        match self.location {
             ("", _) => {}
             (owner, "") => write!(f, "in `{owner}`, ")?,
             (owner, member) => write!(f, "at `{owner}::{member}`, ")?,

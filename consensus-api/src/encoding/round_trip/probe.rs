@@ -66,12 +66,12 @@ pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Obs
     let mut observation = Observation::default();
     for text in TEXTS {
         let (seen, calls, is_text_used) = Default::default();
-        let run = Run { format, text, seen, calls, is_text_used };
-        let probe = Probe { run: &run, path: Some(path), is_variant: false };
+        let attempt = Attempt { format, text, seen, calls, is_text_used };
+        let probe = Probe { attempt: &attempt, path: Some(path), is_variant: false };
         // The user's code may panic at a placeholder.
         drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(probe).map(drop))));
-        observation = run.seen.get();
-        if observation.request.is_some() || !run.is_text_used.get() {
+        observation = attempt.seen.get();
+        if observation.request.is_some() || !attempt.is_text_used.get() {
             break;
         }
     }
@@ -79,7 +79,7 @@ pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Obs
 }
 
 /// The state of one attempt.
-struct Run {
+struct Attempt {
     format: Format,
     text: &'static str,
     seen: Cell<Observation>,
@@ -90,7 +90,7 @@ struct Run {
 /// The deserializer that follows a path, or produces a placeholder.
 #[derive(Clone, Copy)]
 struct Probe<'a> {
-    run: &'a Run,
+    attempt: &'a Attempt,
     /// The remaining steps; `None` within a placeholder.
     path: Option<&'a [Step]>,
     is_variant: bool,
@@ -108,22 +108,22 @@ fn is_standard(name: &str) -> bool {
 }
 
 impl Probe<'_> {
-    fn count(self) -> Result<(), Error> {
-        self.run.calls.set(self.run.calls.get() + 1);
-        if self.run.calls.get() > CALLS_MAX { Err(stop()) } else { Ok(()) }
+    fn count_call(self) -> Result<(), Error> {
+        self.attempt.calls.set(self.attempt.calls.get() + 1);
+        if self.attempt.calls.get() > CALLS_MAX { Err(stop()) } else { Ok(()) }
     }
 
     /// Records the request at the end of the path. Before the end, returns the next step and the probe for that part.
     fn enter(self, request: Request, visitor: &'static str) -> Result<(Option<Step>, Self), Error> {
-        self.count()?;
+        self.count_call()?;
         match self.path {
             None => Ok((None, self)),
             Some([step, rest @ ..]) => {
                 Ok((Some(*step), Self { path: Some(rest), is_variant: false, ..self }))
             }
             Some([]) => {
-                let (seen, visitor) = (self.run.seen.get(), (!self.is_variant).then_some(visitor));
-                self.run.seen.set(Observation { request: Some(request), visitor, ..seen });
+                let (seen, visitor) = (self.attempt.seen.get(), (!self.is_variant).then_some(visitor));
+                self.attempt.seen.set(Observation { request: Some(request), visitor, ..seen });
                 Err(stop())
             }
         }
@@ -135,8 +135,8 @@ impl Probe<'_> {
     }
 
     fn text(self) -> &'static str {
-        self.run.is_text_used.set(true);
-        self.run.text
+        self.attempt.is_text_used.set(true);
+        self.attempt.text
     }
 
     /// Returns a probe that produces a placeholder of the type `name`. Fails if a panic in the user's code could abort the process.
@@ -146,11 +146,13 @@ impl Probe<'_> {
     }
 
     /// Records which field or variant was selected. Derived code identifies each by a variant of a generated enum.
-    fn identified<T>(self, identifier: T) -> T {
+    fn record_identifier<T>(self, identifier: T) -> T {
         if matches!(self.path, Some([])) {
             let mut mixer = Mixer::default();
             discriminant(&identifier).hash(&mut mixer);
-            self.run.seen.set(Observation { identifier: Some(mixer.finish()), ..self.run.seen.get() });
+            self.attempt
+                .seen
+                .set(Observation { identifier: Some(mixer.finish()), ..self.attempt.seen.get() });
         }
         identifier
     }
@@ -168,7 +170,7 @@ macro_rules! scalars {
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
-    // 1, because some numbers are never 0. 16 bytes are a UUID.
+    // The placeholder number is 1, because types such as `NonZeroU32` reject 0. The placeholder bytes have the length of a UUID.
     scalars! {
         deserialize_bool Bool visit_bool(false);
         deserialize_i8 I8 visit_i8(1);
@@ -205,13 +207,21 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, to: V) -> Result<V::Value, Error> {
-        self.deserialize_unit(to)
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.deserialize_unit(visitor)
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, to: V) -> Result<V::Value, Error> {
-        self.count()?;
-        to.visit_newtype_struct(self)
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.count_call()?;
+        visitor.visit_newtype_struct(self)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -267,7 +277,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn is_human_readable(&self) -> bool {
-        self.run.format == Format::Json
+        self.attempt.format == Format::Json
     }
 }
 
@@ -304,7 +314,7 @@ impl<'de> MapAccess<'de> for Parts<'_> {
             None if self.probe.path.is_none() => return Ok(None),
             Some(Step::Field(name)) => {
                 let field = seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))?;
-                return Ok(Some(self.probe.identified(field)));
+                return Ok(Some(self.probe.record_identifier(field)));
             }
             Some(Step::Key) => self.probe,
             Some(Step::Value) => self.probe.placeholder(type_name::<K::Value>())?,
@@ -328,7 +338,7 @@ impl<'de, 'a> EnumAccess<'de> for Parts<'a> {
             Some(Step::Variant(index)) => seed.deserialize(U32Deserializer::new(index)),
             _ => seed.deserialize(U32Deserializer::new(0)),
         };
-        Ok((self.probe.identified(variant?), self.probe))
+        Ok((self.probe.record_identifier(variant?), self.probe))
     }
 }
 

@@ -93,7 +93,7 @@ static SCHEMAS: Mutex<BTreeMap<Key, &'static Schema>> = Mutex::new(BTreeMap::new
 
 thread_local! {
     /// The schemas that this thread has used, so that encoding takes no lock.
-    static USED: RefCell<Vec<(Key, &'static Schema)>> = const { RefCell::new(Vec::new()) };
+    static THREAD_CACHE: RefCell<Vec<(Key, &'static Schema)>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Schema {
@@ -101,7 +101,7 @@ impl Schema {
     #[inline]
     pub(crate) fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
         let key = (TypeId::of::<T>(), format);
-        let used = USED.try_with(|used| used.borrow().iter().find(|it| it.0 == key).map(|it| it.1));
+        let used = THREAD_CACHE.try_with(|used| used.borrow().iter().find(|it| it.0 == key).map(|it| it.1));
         used.ok().flatten().unwrap_or_else(|| Self::shared(key, probe::observe::<T>))
     }
 
@@ -117,7 +117,7 @@ impl Schema {
             *lock().entry(key).or_insert_with(|| Box::leak(Box::new(Self { nodes: builder.nodes, root })))
         });
         // The thread-local cache is unavailable while the thread exits.
-        let _ = USED.try_with(|used| used.borrow_mut().push((key, schema)));
+        let _ = THREAD_CACHE.try_with(|used| used.borrow_mut().push((key, schema)));
         schema
     }
 
@@ -209,8 +209,8 @@ impl Builder {
         let mut variants = Vec::new();
         for (index, listed) in (0..).zip(names) {
             let Some(identifier) = self.identify(Step::Variant(index)) else { break };
-            let same = names.iter().zip(&by_name).filter(|(_, it)| **it == Some(identifier));
-            let mut names: Vec<_> = same.map(|(name, _)| *name).collect();
+            let aliases = names.iter().zip(&by_name).filter(|(_, it)| **it == Some(identifier));
+            let mut names: Vec<_> = aliases.map(|(name, _)| *name).collect();
             if names.is_empty() {
                 names.push(*listed);
             }

@@ -79,9 +79,9 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let reader = READERS.lock().unwrap_or_else(PoisonError::into_inner).get(&TypeId::of::<S>()).copied();
     let schema = reader.map_or(&UNCHECKED, |reader| (reader.schema)(Format::Postcard));
     let write = |out: &mut dyn Write| {
-        let mut failed = None;
-        let written = write_checked(&state, schema, Format::Postcard, out, &mut failed);
-        written.map_err(|stop| failed.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &stop))))
+        let mut io_error = None;
+        let written = write_checked(&state, schema, Format::Postcard, out, &mut io_error);
+        written.map_err(|stop| io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &stop))))
     };
     let Some((mismatch, reader)) = write(out)?.zip(reader) else { return out.flush() };
     let mut bytes = Vec::new();
@@ -95,21 +95,21 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     out.flush()
 }
 
-/// Runs the checking serializer into a writer. `failed` receives the I/O error, which the serializer's error type cannot carry.
+/// Runs the checking serializer into a writer. `io_error` receives the I/O error, which the serializer's error type cannot carry.
 pub(crate) fn write_checked<S: Serialize>(
     state: &S,
     schema: &'static Schema,
     format: Format,
     out: &mut dyn Write,
-    failed: &mut Option<io::Error>,
+    io_error: &mut Option<io::Error>,
 ) -> Result<Option<Mismatch>, Stop> {
-    checker::write(state, schema, format, Sink { out, failed })
+    checker::write(state, schema, format, Sink { out, io_error })
 }
 
-/// A postcard output that writes to `out`, and stores an I/O error in `failed`.
+/// A postcard output that writes to `out`, and stores an I/O error in `io_error`.
 struct Sink<'a> {
     out: &'a mut dyn Write,
-    failed: &'a mut Option<io::Error>,
+    io_error: &'a mut Option<io::Error>,
 }
 
 impl Flavor for Sink<'_> {
@@ -118,7 +118,7 @@ impl Flavor for Sink<'_> {
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         self.out.write_all(bytes).map_err(|error| {
-            *self.failed = Some(error);
+            *self.io_error = Some(error);
             postcard::Error::SerializeBufferFull
         })
     }

@@ -84,16 +84,21 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
     /// # Errors
     /// Returns a [`Failure`] if reading fails or the bytes are not a valid encoding of `S`.
     pub fn read_from(from: &mut dyn Read) -> Result<S, Failure> {
-        let (lent, failed) = (BorrowedBuffers::default(), Cell::new(None));
-        let source = Source { from: BufReader::new(from), piece: Vec::new(), lent: &lent, failed: &failed };
+        let (borrowed, io_error) = (BorrowedBuffers::default(), Cell::new(None));
+        let source = Source {
+            from: BufReader::new(from),
+            piece: Vec::new(),
+            borrowed: &borrowed,
+            io_error: &io_error,
+        };
         let mut deserializer = Deserializer::from_flavor(source);
         let read = S::deserialize(&mut deserializer);
-        if let Some(error) = failed.take() {
+        if let Some(error) = io_error.take() {
             return Err(error.into());
         }
-        let described = |error: Error| Failure(format!("the snapshot does not decode: {error}"));
-        let state = read.map_err(described)?;
-        let left = io::copy(&mut deserializer.finalize().map_err(described)?, &mut io::sink())?;
+        let decode_failure = |error: Error| Failure(format!("the snapshot does not decode: {error}"));
+        let state = read.map_err(decode_failure)?;
+        let left = io::copy(&mut deserializer.finalize().map_err(decode_failure)?, &mut io::sink())?;
         if left == 0 { Ok(state) } else { Err(Failure(format!("the snapshot has {left} bytes left over"))) }
     }
 }
@@ -103,9 +108,9 @@ struct Source<'de> {
     from: BufReader<&'de mut dyn Read>,
     /// The piece that was read last.
     piece: Vec<u8>,
-    lent: &'de BorrowedBuffers,
+    borrowed: &'de BorrowedBuffers,
     /// The I/O error, which the decoder's error type cannot carry.
-    failed: &'de Cell<Option<io::Error>>,
+    io_error: &'de Cell<Option<io::Error>>,
 }
 
 impl Source<'_> {
@@ -120,7 +125,7 @@ impl Source<'_> {
     }
 
     fn fail(&self, error: io::Error) -> Error {
-        self.failed.set(Some(error));
+        self.io_error.set(Some(error));
         Error::DeserializeUnexpectedEnd
     }
 }
@@ -141,8 +146,8 @@ impl<'de> Flavor<'de> for Source<'de> {
 
     fn try_take_n(&mut self, len: usize) -> postcard::Result<&'de [u8]> {
         self.read(len)?;
-        let (bytes, next) = self.lent.store(self.piece.as_slice().into());
-        self.lent = next;
+        let (bytes, next) = self.borrowed.store(self.piece.as_slice().into());
+        self.borrowed = next;
         Ok(bytes)
     }
 
@@ -175,8 +180,8 @@ impl Drop for BorrowedBuffers {
     /// Drops the list iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
         let mut next = self.0.take();
-        while let Some((_, mut lent)) = next {
-            next = lent.0.take();
+        while let Some((_, mut borrowed)) = next {
+            next = borrowed.0.take();
         }
     }
 }

@@ -12,7 +12,7 @@ use super::*;
 struct State {
     names: BTreeMap<String, Vec<u8>>,
     numbers: (u64, i32, f64, char, Option<bool>),
-    lent: Vec<Borrowing>,
+    borrowed: Vec<Borrowing>,
 }
 
 /// A type that deserializes from borrowed bytes without keeping them, as `Uuid` does.
@@ -45,8 +45,8 @@ impl<'de> Deserialize<'de> for Borrowing {
 
 fn state(borrowing: u32) -> State {
     let names = (0..50_u8).map(|n| ("n".repeat(n.into()), vec![n; 3 * usize::from(n)])).collect();
-    let lent = (0..borrowing).map(|n| Borrowing(n as u8)).collect();
-    State { names, numbers: (u64::MAX, -5, 0.25, '\u{fffd}', Some(true)), lent }
+    let borrowed = (0..borrowing).map(|n| Borrowing(n as u8)).collect();
+    State { names, numbers: (u64::MAX, -5, 0.25, '\u{fffd}', Some(true)), borrowed }
 }
 
 fn written<S: Serialize + Send + 'static>(state: S) -> Vec<u8> {

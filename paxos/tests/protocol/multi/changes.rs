@@ -22,7 +22,7 @@ fn with_learners(window: u64) -> Cluster {
 fn slot_of_membership(cluster: &Cluster, id: u64) -> u64 {
     let entries = cluster.member(id).disk.view().entries();
     let found = entries.values().rev().find(|entry| entry.kind == EntryKind::Membership);
-    found.expect("there is one").index.0
+    found.expect("the log has a membership entry").index.0
 }
 
 /// Changes the voters to `ids`, and asserts that the change completes.
@@ -117,7 +117,7 @@ fn change_before_effective_slot_needs_old_voters() {
 #[ignore = "takes long"]
 fn voter_replacement_with_leader_crash_at_any_step_recovers() {
     for window in [1, 3, 10] {
-        for moment in 0..40 {
+        for crash_step in 0..40 {
             let mut cluster = windowed(3, window);
             cluster.join(4);
             cluster.join(5);
@@ -125,21 +125,22 @@ fn voter_replacement_with_leader_crash_at_any_step_recovers() {
             cluster.propose_many(1, 3);
             cluster.change_to(1, voters([1, 4, 5]));
             cluster.run(timing().heartbeat * 2);
-            for _ in 0..moment {
+            for _ in 0..crash_step {
                 cluster.propose(1);
                 cluster.turn();
                 cluster.pass(Duration::from_millis(10));
             }
             cluster.crash(1);
             cluster.run(timing().election_timeout_max * 6);
-            let leader = cluster.leader().unwrap_or_else(|| panic!("no member leads: {window}, {moment}"));
+            let leader =
+                cluster.leader().unwrap_or_else(|| panic!("no member leads: {window}, {crash_step}"));
             cluster.restart(1);
             cluster.run(timing().election_timeout_max * 2);
             let before = cluster.committed.len();
             let leader = cluster.leader().unwrap_or(leader);
             cluster.propose(leader);
             cluster.run(timing().heartbeat * 4);
-            assert!(cluster.committed.len() > before, "window {window}, moment {moment}");
+            assert!(cluster.committed.len() > before, "window {window}, moment {crash_step}");
         }
     }
 }
@@ -150,18 +151,18 @@ fn new_voters_are_sent_prepare_at_current_ballot() {
     let mut cluster = with_learners(4);
     cluster.change_to(1, voters([1, 4, 5]));
     let prepares = |cluster: &mut Cluster| {
-        let asked = cluster.take(is_prepare);
-        asked.iter().for_each(|packet| cluster.deliver(packet));
-        asked.iter().map(|packet| packet.to).collect::<Vec<_>>()
+        let recipients = cluster.take(is_prepare);
+        recipients.iter().for_each(|packet| cluster.deliver(packet));
+        recipients.iter().map(|packet| packet.to).collect::<Vec<_>>()
     };
-    let mut asked = Vec::new();
+    let mut recipients = Vec::new();
     for _ in 0..40 {
-        asked.extend(prepares(&mut cluster));
+        recipients.extend(prepares(&mut cluster));
         cluster.turn();
     }
-    asked.sort_unstable();
-    asked.dedup();
-    assert_eq!(asked, [4, 5], "the leader's ballot asks them, and no other member");
+    recipients.sort_unstable();
+    recipients.dedup();
+    assert_eq!(recipients, [4, 5], "only the new voters are sent `Prepare`");
     cluster.run(timing().heartbeat * 4);
     assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), 1), "one ballot");
 }
@@ -173,7 +174,7 @@ fn removed_leader_completes_change_and_transfers_leadership() {
     cluster.write(1);
     change_voters(&mut cluster, 1, [2, 3]);
     cluster.run(timing().heartbeat * 4);
-    let leader = cluster.leader().expect("another leads");
+    let leader = cluster.leader().expect("another member leads");
     assert!(leader != 1 && cluster.role(1) == Role::Learner);
     let round = cluster.round(leader);
     cluster.run(timing().election_timeout_max * 4);
@@ -226,7 +227,11 @@ fn membership_waits_until_lower_slots_are_chosen() {
     cluster.complete_writes(1);
     cluster.deliver_only(is_promise);
     cluster.drop_all();
-    assert_eq!((cluster.role(2), cluster.last(2)), (Role::Leader, slot), "it holds a no-op, undecided");
+    assert_eq!(
+        (cluster.role(2), cluster.last(2)),
+        (Role::Leader, slot),
+        "node 2 holds an undecided no-op in the slot"
+    );
     let change = cluster.change_to(2, voters([2, 3]));
     cluster.propose(2);
     assert_eq!(cluster.last(2), slot, "neither the membership nor the command is proposed yet");
@@ -319,7 +324,8 @@ fn change_with_non_intersecting_quorums_is_rejected() {
 #[test]
 fn snapshot_during_pending_change_keeps_both_memberships() {
     let mut cluster = windowed(3, 4);
-    let both = voters([3, 4]).with_effect_from([1, 2, 3].map(NodeId), Index(11)).expect("a few");
+    let both =
+        voters([3, 4]).with_effect_from([1, 2, 3].map(NodeId), Index(11)).expect("the membership is valid");
     cluster.receive_snapshot((2, 3), 8, ballot(1, 2), &both);
     cluster.complete_writes(3);
     for _ in 0..2 {
@@ -327,9 +333,13 @@ fn snapshot_during_pending_change_keeps_both_memberships() {
         cluster.wait_long();
         cluster.drop_all();
         cluster.fire(3);
-        let mut asked: Vec<u64> = cluster.take(|_| true).iter().map(|packet| packet.to).collect();
-        asked.sort_unstable();
-        assert_eq!(asked, [1, 2, 4], "the old voters decide about slots 9 and 10, the new ones from 11 on");
+        let mut recipients: Vec<u64> = cluster.take(|_| true).iter().map(|packet| packet.to).collect();
+        recipients.sort_unstable();
+        assert_eq!(
+            recipients,
+            [1, 2, 4],
+            "the old voters decide about slots 9 and 10, the new ones from 11 on"
+        );
         cluster.restart(3);
     }
 }
@@ -352,7 +362,10 @@ fn read_confirmation_restarts_when_voters_change() {
         cluster.turn();
         cluster.pass(Duration::from_millis(10));
     }
-    let answer = cluster.answer(1, 1).expect("the read completes").expect("the read succeeds");
-    assert!(answer > slot_of_membership(&cluster, 1), "{answer}: at an index that the new voters confirmed");
-    assert!(answer > began);
+    let read_index = cluster.answer(1, 1).expect("the read completes").expect("the read succeeds");
+    assert!(
+        read_index > slot_of_membership(&cluster, 1),
+        "{read_index}: at an index that the new voters confirmed"
+    );
+    assert!(read_index > began);
 }

@@ -58,13 +58,13 @@ fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
 #[test]
 fn chain_topology_keeps_leader_and_far_end_catches_up() {
     let mut cluster = Cluster::led(3);
-    let carries = |from: u64, to: u64| from.abs_diff(to) != 2;
+    let is_connected = |from: u64, to: u64| from.abs_diff(to) != 2;
     for _ in 0..10 {
         cluster.propose(1);
-        cluster.run_where(timing().election_timeout_max, carries);
+        cluster.run_where(timing().election_timeout_max, is_connected);
     }
     assert_eq!((cluster.leader(), cluster.round(1), cluster.round(2)), (Some(1), 1, 1));
-    assert!(cluster.commit(3) >= 8, "node 3 learns from node 2 what node 1 has had chosen");
+    assert!(cluster.commit(3) >= 8, "node 3 learns node 1's chosen values from node 2");
 }
 
 /// A member that cannot win the pre-vote starts no ballot, so it does not depose the leader when it reconnects.
@@ -89,9 +89,9 @@ fn startup_with_non_intersecting_quorums_fails() {
             let intersect = (1..=members).contains(&first) && (1..=members).contains(&second);
             let intersect = intersect && first + second > members;
             assert_eq!(started.is_ok(), intersect, "{first} and {second} of {members}");
-            let named =
+            let names_quorum_option =
                 matches!(started, Err(StartError::Options { field, .. }) if field.ends_with("_quorum"));
-            assert_eq!(named, !intersect);
+            assert_eq!(names_quorum_option, !intersect);
         }
     }
 }
@@ -126,7 +126,7 @@ fn cluster_with_sparse_node_ids_commits() {
 fn single_member_leads_once_own_promise_is_durable() {
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
-    assert_eq!(cluster.role(1), Role::Candidate, "its promise is not durable");
+    assert_eq!(cluster.role(1), Role::Candidate, "the member's own promise is not durable");
     cluster.settle();
     cluster.write(1);
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, 2));

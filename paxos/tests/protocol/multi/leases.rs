@@ -114,7 +114,12 @@ fn with_unaware_removed_voters(reaches_4: impl Fn(&Packet) -> bool) -> Cluster {
     cluster.run(timing().heartbeat * 4);
     let newest = |cluster: &Cluster| {
         let entries = cluster.member(1).disk.view().entries();
-        entries.values().rev().find(|entry| entry.kind == EntryKind::Membership).expect("one").index
+        entries
+            .values()
+            .rev()
+            .find(|entry| entry.kind == EntryKind::Membership)
+            .expect("the log has a membership entry")
+            .index
     };
     let (before, change) = (newest(&cluster), cluster.change_to(1, voters([1, 4, 5])));
     while !cluster.is_completed(1, change) {

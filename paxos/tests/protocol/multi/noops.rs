@@ -12,9 +12,10 @@ use crate::multi::{
 /// Returns 3 voters with the given window, and the entries that an earlier leader left in `slots` of node 2.
 fn with_values_in_slots(window: u64, slots: impl IntoIterator<Item = u64>) -> (Cluster, Vec<Entry>) {
     let mut cluster = windowed(3, window);
-    let left: Vec<Entry> = slots.into_iter().map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
-    cluster.add(2, log_of(&left));
-    (cluster, left)
+    let accepted_earlier: Vec<Entry> =
+        slots.into_iter().map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
+    cluster.add(2, log_of(&accepted_earlier));
+    (cluster, accepted_earlier)
 }
 
 /// Delivers messages until none are left, and returns the phase 2 requests sent to node 3. Node 3 receives no `Prepare`, so the leader has
@@ -52,7 +53,7 @@ fn slots(proposed: &[Packet]) -> Vec<(u64, u64, bool)> {
 /// The widest hole that the default window allows. As entries, it would take 73,957 bytes.
 #[test]
 fn hole_is_filled_with_one_message_per_member() {
-    let (mut cluster, left) = with_values_in_slots(1024, [1024]);
+    let (mut cluster, accepted_earlier) = with_values_in_slots(1024, [1024]);
     cluster.campaign(1);
     let proposed = proposed_to_3(&mut cluster);
     assert_eq!(slots(&proposed), [(1, 1023, true), (1024, 1024, false), (1025, 1025, false)]);
@@ -60,7 +61,7 @@ fn hole_is_filled_with_one_message_per_member() {
     assert_eq!((cluster.role(1), cluster.commit(3)), (Role::Leader, 1025));
     for id in 1..=3 {
         assert_eq!(cluster.shape(id), "n".repeat(1023) + "Cn", "node {id}");
-        assert_eq!(cluster.held(id, 1024).map(value), Some(value(&left[0])));
+        assert_eq!(cluster.held(id, 1024).map(value), Some(value(&accepted_earlier[0])));
     }
 }
 
@@ -107,7 +108,7 @@ fn widest_hole_is_narrower_than_window() {
 
 #[test]
 fn values_between_holes_are_kept() {
-    let (mut cluster, left) = with_values_in_slots(1024, [100, 200]);
+    let (mut cluster, accepted_earlier) = with_values_in_slots(1024, [100, 200]);
     cluster.campaign(1);
     cluster.settle_without(&[3]);
     assert_eq!(cluster.commit(1), 201);
@@ -119,7 +120,8 @@ fn values_between_holes_are_kept() {
     assert_eq!(slots(&proposed), [(1, 99, true), (100, 100, false), (101, 199, true), (200, 201, false)]);
     for id in 1..=3 {
         assert_eq!(cluster.shape(id), format!("{0}C{0}Cn", "n".repeat(99)), "node {id}");
-        left.iter()
+        accepted_earlier
+            .iter()
             .for_each(|entry| assert_eq!(cluster.held(id, entry.index.0).map(value), Some(value(entry))));
     }
 }
@@ -180,14 +182,14 @@ fn noop_range_is_accepted_slot_by_slot() {
     let old: Vec<Entry> = [5, 8].into_iter().map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
     cluster.add(1, log_of(&old));
     cluster.inject(3, 1, ballot(2, 3), range(1, 6), &[]);
-    assert!(!cluster.packets.iter().any(is_accepted), "not before it is durable");
+    assert!(!cluster.packets.iter().any(is_accepted), "the range is not acknowledged before it is durable");
     cluster.complete_writes(1);
     let accepted = cluster.take(is_accepted);
     let body = Body::Accepted { first: Index(1), last: Index(6), commit: Index(0), round: ReadRound(0) };
     assert_eq!(accepted.iter().map(|packet| packet.message.body).collect::<Vec<_>>(), [body]);
     assert_eq!(cluster.shape(1), "nnnnnn.C");
     assert_eq!(cluster.rounds(1), [2, 2, 2, 2, 2, 2, 1]);
-    assert_eq!(cluster.engine(1).promised(), ballot(2, 3), "as an acceptance does, it promises");
+    assert_eq!(cluster.engine(1).promised(), ballot(2, 3), "accepting a range promises its ballot");
 
     cluster.inject(2, 1, ballot(1, 2), range(1, 9), &[]);
     cluster.complete_writes(1);
@@ -220,8 +222,8 @@ fn noop_range_skips_chosen_slots() {
 #[test]
 fn invalid_noop_range_is_ignored() {
     let mut cluster = windowed(3, 100_000);
-    let unsound = [(0, 5), (6, 5), (1, NOOPS_MAX + 1), (1, u64::MAX), (u64::MAX, u64::MAX)];
-    for (first, last) in unsound {
+    let invalid = [(0, 5), (6, 5), (1, NOOPS_MAX + 1), (1, u64::MAX), (u64::MAX, u64::MAX)];
+    for (first, last) in invalid {
         cluster.inject(3, 1, ballot(2, 3), range(first, last), &[]);
         cluster.complete_writes(1);
         assert_eq!(cluster.last(1), 0, "{first} to {last}");

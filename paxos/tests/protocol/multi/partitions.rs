@@ -22,7 +22,7 @@ fn lagging_hub_becomes_leader_and_catches_up() {
             assert!(reaches_a_quorum, "of five, only the hub reaches three: {leader}");
             let waits = if is_gone { one_timeout() } else { two_timeouts() };
             assert!(waits.contains(&took), "{took:?}");
-            assert!(cluster.commit(leader) >= 32, "it has learnt what it lacked");
+            assert!(cluster.commit(leader) >= 32, "the leader has learnt the missing entries");
             assert_eq!(cluster.shape(leader)[..31], cluster.shape(2)[..31]);
             cluster.assert_stays(&star, leader);
         }

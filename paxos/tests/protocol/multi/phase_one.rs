@@ -89,7 +89,11 @@ fn compacted_slots_are_reported_as_chosen_not_empty() {
     cluster.crash(1);
     cluster.campaign(3);
     cluster.settle_without(&[1]);
-    assert_eq!(cluster.shape(3), "n....n", "it proposes nothing there; its barrier lies above");
+    assert_eq!(
+        cluster.shape(3),
+        "n....n",
+        "node 3 proposes nothing in the chosen slots; its first no-op follows them"
+    );
     assert_eq!(cluster.commit(3), 1);
     assert!(cluster.member(3).snapshots_needed.is_empty());
     assert!(cluster.member(2).snapshots_needed.contains(&3));
@@ -208,7 +212,7 @@ fn long_report_is_sent_in_bounded_frames() {
 #[test]
 fn inconsistent_report_is_ignored_and_requested_again() {
     let (mut cluster, entries) = with_accepted_values(2, &[(2, 1, ballot(3, 2))]);
-    let mine = cluster.begin_ballot(1);
+    let own_ballot = cluster.begin_ballot(1);
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.drop_all();
     cluster.complete_writes(2);
@@ -217,7 +221,7 @@ fn inconsistent_report_is_ignored_and_requested_again() {
     let stale = cluster.placed(1, ballot(2, 3));
     let last = Index(1);
     let body = Body::Promise { from: last, upto: last, accepted: ballot(3, 2), commit: Index(0), last };
-    cluster.inject(2, 1, mine, body, &[stale]);
+    cluster.inject(2, 1, own_ballot, body, &[stale]);
     assert_eq!(cluster.last(1), 0);
     cluster.run_without(timing().heartbeat * 3, &[3]);
     assert_eq!(cluster.held(1, 1).map(value), Some(value(&entries[0])));

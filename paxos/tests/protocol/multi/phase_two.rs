@@ -45,7 +45,7 @@ fn acknowledgement_does_not_cover_slots_below_gap() {
     assert!(accepted.iter().all(|packet| slots(packet) == (3, 3)), "{accepted:?}");
     assert_eq!(cluster.commit(1), 1, "slot 2 is held by the leader alone");
     cluster.run(timing().heartbeat * 3);
-    assert_eq!(cluster.commit(1), 3, "what was lost is sent again");
+    assert_eq!(cluster.commit(1), 3, "the lost entry is retransmitted");
 }
 
 /// The leader's own vote is part of the quorum, and like every vote it counts only once it is durable.
@@ -75,15 +75,15 @@ fn duplicate_and_stale_acknowledgements_do_not_count() {
     for _ in 0..5 {
         cluster.deliver(&accepted);
     }
-    let mine = cluster.engine(1).promised();
+    let own_ballot = cluster.engine(1).promised();
     let body = Body::Accepted { first: Index(2), last: Index(2), commit: Index(0), round: ReadRound(0) };
-    cluster.inject(3, 1, ballot(mine.round - 1, 1), body, &[]);
-    cluster.inject(4, 1, ballot(mine.round + 1, 4), body, &[]);
-    cluster.inject(9, 1, mine, body, &[]);
+    cluster.inject(3, 1, ballot(own_ballot.round - 1, 1), body, &[]);
+    cluster.inject(4, 1, ballot(own_ballot.round + 1, 4), body, &[]);
+    cluster.inject(9, 1, own_ballot, body, &[]);
     assert_eq!(cluster.commit(1), 1);
     let body = Body::Accepted { first: Index(1), last: Index(9), commit: Index(0), round: ReadRound(0) };
-    cluster.inject(5, 1, mine, body, &[]);
-    assert_eq!(cluster.commit(1), 1, "no member accepted what was not proposed");
+    cluster.inject(5, 1, own_ballot, body, &[]);
+    assert_eq!(cluster.commit(1), 1, "an acknowledgement of unproposed slots is ignored");
 }
 
 /// A bug that trex fixed: a follower holds the old leader's value in a slot in which the new leader's value was chosen.
@@ -122,9 +122,9 @@ fn accept_for_chosen_slot_returns_commit_index() {
     cluster.inject(3, 2, ballot(9, 3), ACCEPT, &[again]);
     cluster.complete_writes(2);
     assert!(cluster.packets.iter().all(|packet| !is_accepted(packet)));
-    let heard =
+    let is_heartbeat_response =
         |packet: &Packet| matches!(packet.message.body, Body::Heard { commit, .. } if commit == Index(2));
-    assert!(cluster.packets.iter().any(heard));
+    assert!(cluster.packets.iter().any(is_heartbeat_response));
     assert_eq!(cluster.held(2, 2), held.as_ref());
 }
 
@@ -149,11 +149,11 @@ fn in_flight_frames_are_bounded_and_lost_frames_retransmitted() {
 #[test]
 fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
     let mut cluster = Cluster::led(3);
-    let kept = cluster.propose(1);
+    let proposal = cluster.propose(1);
     cluster.drop_all();
     cluster.propose(3);
     assert_eq!(cluster.member(3).proposals[0].1, Outcome::Refused(Refusal::NotLeader));
-    assert_eq!(cluster.member(1).proposals, [(kept, Outcome::Accepted(ballot(1, 1)))]);
+    assert_eq!(cluster.member(1).proposals, [(proposal, Outcome::Accepted(ballot(1, 1)))]);
     cluster.elect_without(2, &[1]);
     cluster.run(timing().heartbeat * 3);
     assert_eq!(cluster.role(1), Role::Follower);

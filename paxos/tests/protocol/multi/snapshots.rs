@@ -72,7 +72,7 @@ fn restart_recovers_membership_from_snapshot() {
     cluster.complete_writes(1);
     cluster.restart(1);
     assert_eq!(cluster.engine(1).membership(), &membership);
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "what was chosen at a ballot promises it");
+    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "installing a snapshot promises its ballot");
 }
 
 /// Delivers all messages except `TakeOver` requests, and returns those requests.
@@ -101,7 +101,12 @@ fn leader_installing_snapshot_of_higher_ballot_steps_down() {
     cluster.deliver_only(|packet| matches!(packet.message.body, Body::PreElect { .. }));
     cluster
         .deliver_only(|packet| matches!(packet.message.body, Body::PreElectAck { .. }) && packet.from == 4);
-    let request = cluster.packets.iter().find(|packet| is_ask(packet)).expect("it asks").clone();
+    let request = cluster
+        .packets
+        .iter()
+        .find(|packet| is_ask(packet))
+        .expect("node 1 requests the missing entries")
+        .clone();
     assert_eq!((request.from, request.to), (1, 4));
     cluster.settle();
     cluster.run(timing().heartbeat * 3);

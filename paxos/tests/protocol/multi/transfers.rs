@@ -11,11 +11,11 @@ use crate::multi::{
 #[test]
 fn follower_after_transfer_catches_up_without_heartbeat() {
     for rounds in 0..3 {
-        for holds_it in [false, true] {
+        for holds_entry in [false, true] {
             let mut cluster = Cluster::led(3);
             cluster.propose(1);
             let to_second = |packet: &Packet| packet.to == 2;
-            if !holds_it {
+            if !holds_entry {
                 assert_eq!(cluster.take(|packet| is_accept(packet) && to_second(packet)).len(), 1);
             }
             for _ in 0..rounds {
@@ -26,7 +26,7 @@ fn follower_after_transfer_catches_up_without_heartbeat() {
             cluster.settle();
             assert_eq!(cluster.leader(), Some(3));
             let known = [1, 2, 3].map(|id| cluster.commit(id));
-            assert_eq!(known, [cluster.last(3); 3], "{rounds} rounds, holds it: {holds_it}");
+            assert_eq!(known, [cluster.last(3); 3], "{rounds} rounds, holds the entry: {holds_entry}");
         }
     }
 }

@@ -29,11 +29,11 @@ fn prepare_for_chosen_slot_gets_no_promise() {
     let promised = cluster.engine(2).promised();
     cluster.inject(3, 2, ballot(9, 3), PREPARE, &[]);
     assert_eq!(cluster.engine(2).promised(), promised);
-    let answer = cluster.packets.remove(0).message.body;
-    assert_eq!(answer, Body::Status { commit: Index(1) });
+    let response = cluster.packets.remove(0).message.body;
+    assert_eq!(response, Body::Status { commit: Index(1) });
     let late = cluster.placed(1, ballot(9, 3));
     cluster.inject(3, 2, ballot(9, 3), ACCEPT, &[late]);
-    assert_eq!(cluster.engine(2).accepted_at(Index(1)), Some(promised), "what is chosen stays");
+    assert_eq!(cluster.engine(2).accepted_at(Index(1)), Some(promised), "a chosen slot is not overwritten");
 }
 
 /// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries that no log can hold.
@@ -44,8 +44,8 @@ fn message_with_foreign_ballot_or_invalid_entry_is_ignored() {
     cluster.inject(3, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&entry));
     cluster.inject(3, 1, ballot(1, 2), PREPARE, &[]);
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[]);
-    let mut nowhere = entry;
-    nowhere.index = Index::ZERO;
-    cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[nowhere]);
+    let mut invalid_entry = entry;
+    invalid_entry.index = Index::ZERO;
+    cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[invalid_entry]);
     assert_eq!((cluster.engine(1).promised(), cluster.last(1)), (Generation::ZERO, 0));
 }

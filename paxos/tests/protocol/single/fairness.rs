@@ -12,15 +12,15 @@ const HOP: Duration = Duration::from_micros(100);
 /// the network latency.
 fn commits_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     let mut cluster = Cluster::connected(members);
-    let mut wanted: BTreeMap<_, _> = cluster.ids().into_iter().map(|id| (id, cluster.propose(id))).collect();
-    let mut commits: BTreeMap<u64, u32> = wanted.keys().map(|id| (*id, 0)).collect();
+    let mut pending: BTreeMap<_, _> = cluster.ids().into_iter().map(|id| (id, cluster.propose(id))).collect();
+    let mut commits: BTreeMap<u64, u32> = pending.keys().map(|id| (*id, 0)).collect();
     for hop in 1..=10_000 {
         cluster.pass(HOP);
         cluster.deliver_only(|_| true);
         if hop % hops == 0 {
             cluster.complete_all_writes();
         }
-        for (id, proposal) in &mut wanted {
+        for (id, proposal) in &mut pending {
             let applied = cluster.committed.range(..=cluster.member(*id).applied);
             if applied.rev().take(10).any(|(_, entry)| entry.proposal == *proposal) {
                 *commits.entry(*id).or_default() += 1;
@@ -39,7 +39,7 @@ fn competing_proposers_do_not_starve() {
     for (members, hops) in [(2, 3), (3, 3), (2, 50), (3, 50), (5, 50)] {
         let commits = commits_within_a_second(members, hops);
         let fair = commits.values().sum::<u32>() / commits.len() as u32;
-        assert!(commits.values().all(|had| *had >= fair / 4), "writes of {hops} hops: {commits:?}");
+        assert!(commits.values().all(|count| *count >= fair / 4), "writes of {hops} hops: {commits:?}");
         assert!(fair * commits.len() as u32 >= 3000 / hops, "writes of {hops} hops: {commits:?}");
     }
 }

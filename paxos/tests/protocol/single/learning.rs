@@ -86,7 +86,7 @@ fn lost_announcement_is_covered_by_next_accept() {
 #[test]
 fn own_value_after_snapshot_is_not_proposed_again() {
     let mut cluster = Cluster::connected(3);
-    let mine = cluster.propose(3);
+    let own_proposal = cluster.propose(3);
     cluster.complete_writes(3);
     cluster.drop_all();
     for _ in 0..5 {
@@ -100,7 +100,7 @@ fn own_value_after_snapshot_is_not_proposed_again() {
     cluster.carry_snapshot(1, 3);
     assert_eq!((cluster.commit(3), cluster.engine(3).takes_proposals()), (5, true));
     cluster.run(timing().election_timeout_max * 2);
-    assert!(cluster.committed.values().all(|entry| entry.proposal != mine));
+    assert!(cluster.committed.values().all(|entry| entry.proposal != own_proposal));
 }
 
 /// TigerBeetle PR #364 truncated a suffix that may have been chosen. A snapshot replaces only the slots that it covers.

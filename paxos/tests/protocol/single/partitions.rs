@@ -60,7 +60,7 @@ fn lagging_hub_catches_up_and_writes() {
         for _ in 0..4 {
             cluster.write_without(2, 1, &[1]);
         }
-        assert_eq!(cluster.commit(1), 0, "the hub has missed them");
+        assert_eq!(cluster.commit(1), 0, "the hub has missed the writes");
         let (writes, slowest) = try_writes(&mut cluster, &Links::star(1, 2..=count));
         assert!(writes[0] && cluster.commit(1) >= 5, "{count} members");
         assert!(slowest <= timing().heartbeat * 2, "{count} members: {slowest:?}");

@@ -77,7 +77,7 @@ fn value_of_higher_ballot_is_adopted_in_either_report_order() {
         }
         cluster.settle();
         assert_eq!(cluster.held(1, 1).map(value), Some(value(&higher)));
-        assert_eq!(cluster.commit(1), 2, "and its own value goes into the next slot");
+        assert_eq!(cluster.commit(1), 2, "node 1's own value goes into the next slot");
     }
 }
 
@@ -86,9 +86,9 @@ fn value_of_higher_ballot_is_adopted_in_either_report_order() {
 fn value_adopted_by_other_proposer_is_not_proposed_again() {
     let mut cluster = Cluster::connected(3);
     let proposal = partially_accepted(&mut cluster, &[3]);
-    let theirs = cluster.write(2);
+    let competing_proposal = cluster.write(2);
     cluster.run(timing().election_timeout_max * 2);
-    assert_eq!((slots_of(&cluster, proposal), slots_of(&cluster, theirs)), (vec![1], vec![2]));
+    assert_eq!((slots_of(&cluster, proposal), slots_of(&cluster, competing_proposal)), (vec![1], vec![2]));
     assert!(cluster.ids().iter().all(|id| cluster.engine(*id).takes_proposals()));
 }
 
@@ -96,8 +96,8 @@ fn value_adopted_by_other_proposer_is_not_proposed_again() {
 #[test]
 fn preempted_proposer_learns_slot_before_using_next_slot() {
     let mut cluster = Cluster::connected(3);
-    let mine = cluster.propose(1);
-    let theirs = cluster.propose(2);
+    let own_proposal = cluster.propose(1);
+    let competing_proposal = cluster.propose(2);
     cluster.complete_all_writes();
     // Node 2 has the higher ballot, and node 1 receives nothing about the outcome.
     for _ in 0..6 {
@@ -105,13 +105,16 @@ fn preempted_proposer_learns_slot_before_using_next_slot() {
         cluster.complete_writes(2);
         cluster.complete_writes(3);
     }
-    assert_eq!((cluster.commit(2), slots_of(&cluster, theirs)), (1, vec![1]));
+    assert_eq!((cluster.commit(2), slots_of(&cluster, competing_proposal)), (1, vec![1]));
     cluster.drop_all();
     cluster.run_without(timing().election_timeout_max, &[1]);
     assert!(cluster.committed.keys().eq([&Index(1)]));
-    assert!(slots_of(&cluster, mine).is_empty());
+    assert!(slots_of(&cluster, own_proposal).is_empty());
     cluster.run(timing().heartbeat * 10);
-    assert_eq!((slots_of(&cluster, mine), slots_of(&cluster, theirs)), (vec![2], vec![1]));
+    assert_eq!(
+        (slots_of(&cluster, own_proposal), slots_of(&cluster, competing_proposal)),
+        (vec![2], vec![1])
+    );
 }
 
 /// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
@@ -120,7 +123,7 @@ fn preempted_proposer_learns_slot_before_using_next_slot() {
 fn ballot_after_restart_is_not_reused() {
     let mut cluster = Cluster::connected(3);
     cluster.propose(1);
-    assert!(!cluster.packets.iter().any(is_prepare), "its own promise is not durable yet");
+    assert!(!cluster.packets.iter().any(is_prepare), "the proposer's own promise is not durable yet");
     cluster.complete_writes(1);
     cluster.turn_where(is_prepare);
     let late = cluster.take(is_promise);
@@ -141,18 +144,18 @@ fn duplicate_responses_do_not_form_quorum() {
     let mut cluster = Cluster::connected(5);
     cluster.propose(1);
     cluster.complete_writes(1);
-    let twice = |cluster: &mut Cluster, which: fn(&Packet) -> bool| {
-        let answers = cluster.take(|packet| which(packet) && packet.from == 2);
-        (0..4).for_each(|_| answers.iter().for_each(|answer| cluster.deliver(answer)));
+    let deliver_duplicates = |cluster: &mut Cluster, which: fn(&Packet) -> bool| {
+        let responses = cluster.take(|packet| which(packet) && packet.from == 2);
+        (0..4).for_each(|_| responses.iter().for_each(|response| cluster.deliver(response)));
     };
     cluster.turn_where(|packet| packet.to == 2);
-    twice(&mut cluster, is_promise);
+    deliver_duplicates(&mut cluster, is_promise);
     assert!(!cluster.packets.iter().any(is_accept), "two of five have promised");
     cluster.settle_without(&[4, 5]);
     assert_eq!(cluster.commit(1), 1);
     cluster.propose(1);
     cluster.turn_where(|packet| packet.to == 2);
-    twice(&mut cluster, is_accepted);
+    deliver_duplicates(&mut cluster, is_accepted);
     assert_eq!(cluster.commit(1), 1, "two of five have accepted");
 }
 
@@ -174,7 +177,7 @@ fn fetch_from_crashed_holder_is_abandoned() {
     let entry = cluster.placed(1, ballot(1, 3));
     cluster.add(3, log_of(&[entry]));
     cluster.exchange_status();
-    let mine = cluster.propose(1);
+    let own_proposal = cluster.propose(1);
     cluster.complete_writes(1);
     cluster.settle_without(&[2]);
     cluster.drop_all();
@@ -189,7 +192,7 @@ fn fetch_from_crashed_holder_is_abandoned() {
     cluster.crash(3);
     cluster.drop_all();
     cluster.run(timing().election_timeout_max);
-    assert_eq!(slots_of(&cluster, mine), [1], "node 3 alone had accepted the other value");
+    assert_eq!(slots_of(&cluster, own_proposal), [1], "node 3 alone had accepted the other value");
     cluster.restart(3);
     cluster.run(timing().heartbeat * 3);
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "C"));

@@ -82,7 +82,7 @@ fn restart_with_different_quorums_fails() {
     cluster.write(1);
     for id in cluster.ids() {
         let started = cluster.recover(Setup { options: options(2, 4), ..cluster.setup(id) });
-        let problem = started.expect_err("it does not start").to_string();
+        let problem = started.expect_err("recovery fails").to_string();
         assert!(problem.contains("phase_1_quorum = 4, phase_2_quorum = 2"), "{problem}");
         cluster.restart(id);
     }

@@ -78,7 +78,7 @@ fn read_finishes_write_of_crashed_proposer() {
     cluster.crash(1);
     cluster.read(2, 1);
     cluster.run(timing().heartbeat * 4);
-    assert_eq!(cluster.answer(2, 1), Some(Ok(1)), "node 3 had accepted it");
+    assert_eq!(cluster.answer(2, 1), Some(Ok(1)), "node 3 had accepted the value");
     cluster.crash(3);
     cluster.restart(1);
     cluster.read(1, 2);
