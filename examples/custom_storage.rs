@@ -23,7 +23,11 @@ use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError, rec
 use quorate::{ApplyContext, Node, NodeId, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
-struct OneFile(PathBuf, Mutex<Contents>);
+/// A log in a single file.
+struct OneFile {
+    path: PathBuf,
+    contents: Mutex<Contents>,
+}
 
 #[derive(Default)]
 struct Contents {
@@ -34,10 +38,10 @@ struct Contents {
 
 impl OneFile {
     fn at(path: impl AsRef<Path>) -> Simple<Self> {
-        Simple::new(Self(path.as_ref().to_owned(), Mutex::default()))
+        Simple::new(Self { path: path.as_ref().to_owned(), contents: Mutex::default() })
     }
     fn lock(&self) -> MutexGuard<'_, Contents> {
-        self.1.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -58,13 +62,14 @@ impl Contents {
             _ => {}
         }
     }
+    /// Replays the file, and returns the store ID. The first line holds the owner's name and the store ID; a new file gets `owner`.
     fn open(&mut self, path: &Path, owner: &(String, u64)) -> io::Result<u64> {
         let mut file = OpenOptions::new().create(true).read(true).append(true).mode(0o600).open(path)?;
         let mut text = Vec::new();
         file.read_to_end(&mut text)?;
-        let (mut kept, mut found) = (0, None::<(String, u64)>);
+        let (mut valid_bytes, mut found) = (0, None::<(String, u64)>);
         for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
-            let has_successor = line.len() as u64 + kept < text.len() as u64;
+            let has_successor = line.len() as u64 + valid_bytes < text.len() as u64;
             match serde_json::from_slice::<Vec<Row>>(line) {
                 _ if found.is_none() => found = Some(serde_json::from_slice(line)?),
                 Ok(rows) => rows.into_iter().filter_map(op).for_each(|op| self.replay(op)),
@@ -72,14 +77,18 @@ impl Contents {
                 Err(error) if has_successor => return Err(error.into()),
                 Err(_) => break,
             }
-            kept += line.len() as u64;
+            valid_bytes += line.len() as u64;
         }
-        file.set_len(kept)?;
+        file.set_len(valid_bytes)?;
         file.sync_all()?;
         File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()?;
         self.file = Some(file);
         let Some(found) = found else { return self.append(owner).map(|()| owner.1) };
-        if found.0 == owner.0 { Ok(found.1) } else { Err(io::Error::other("it belongs to another node")) }
+        if found.0 == owner.0 {
+            Ok(found.1)
+        } else {
+            Err(io::Error::other("the log belongs to another node"))
+        }
     }
 }
 
@@ -119,13 +128,13 @@ impl SimpleLog for OneFile {
         let Identity { cluster, node, engine, incarnation, .. } = identity;
         let owner = (format!("{cluster} {node} {engine}"), incarnation.0);
         let mut contents = self.lock();
-        let store = contents.open(&self.0, &owner).map_err(StorageError::io("cannot open", &self.0))?;
+        let store = contents.open(&self.path, &owner).map_err(StorageError::io("cannot open", &self.path))?;
         let (summary, store) = (contents.summary.clone(), StoreId(u128::from(store)));
         Ok(Recovered { store, outline: summary, ..Recovered::default() })
     }
     async fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let (mut contents, rows) = (self.lock(), batch.ops().iter().map(row).collect::<Vec<_>>());
-        contents.append(&rows).map_err(StorageError::io("cannot write", &self.0))?;
+        contents.append(&rows).map_err(StorageError::io("cannot write", &self.path))?;
         batch.into_ops().for_each(|op| contents.replay(op));
         Ok(())
     }

@@ -28,18 +28,20 @@ struct UnixSockets {
 }
 
 impl Transport for UnixSockets {
-    fn attach(&mut self, us: &Identity) -> Result<(), TransportError> {
-        let path = self.directory.join(us.node.to_string());
+    fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
+        let path = self.directory.join(identity.node.to_string());
         let _ = fs::remove_file(&path); // left by an earlier process
         let listener = UnixListener::bind(&path).map_err(|error| TransportError(error.to_string()))?;
-        let group = Bytes::from(format!("{} {} {PROTOCOL_VERSION}", us.cluster, us.engine));
-        self.hello = Frame { head: group.clone(), body: us.node.0.to_be_bytes().to_vec().into() };
+        let cluster_tag = Bytes::from(format!("{} {} {PROTOCOL_VERSION}", identity.cluster, identity.engine));
+        self.hello = Frame { head: cluster_tag.clone(), body: identity.node.0.to_be_bytes().to_vec().into() };
         let (sender, arrivals) = mpsc::channel(1);
         self.arrivals = Some(arrivals);
         self.tasks.spawn(async move {
             loop {
                 match listener.accept().await {
-                    Ok((socket, _)) => drop(tokio::spawn(receive(socket, group.clone(), sender.clone()))),
+                    Ok((socket, _)) => {
+                        drop(tokio::spawn(receive(socket, cluster_tag.clone(), sender.clone())))
+                    }
                     Err(_) => tokio::time::sleep(Duration::from_millis(100)).await, // such as too many open files
                 }
             }
@@ -87,14 +89,15 @@ async fn dial(path: PathBuf, hello: Frame, mut queue: mpsc::UnboundedReceiver<Qu
 
 async fn receive(
     mut socket: UnixStream,
-    group: Bytes,
+    cluster_tag: Bytes,
     arrivals: mpsc::Sender<TransportEvent>,
 ) -> io::Result<()> {
-    let Frame { head: theirs, mut body } = read(&mut socket).await?;
+    let Frame { head: peer_cluster, mut body } = read(&mut socket).await?;
     let from = NodeId(body.try_get_u64()?);
-    if theirs != group {
-        let reason =
-            format!("node {from} is of {theirs:?}, not {group:?}; give each cluster its own directory");
+    if peer_cluster != cluster_tag {
+        let reason = format!(
+            "node {from} belongs to {peer_cluster:?}, not {cluster_tag:?}; give each cluster its own directory"
+        );
         let _ = arrivals.send(TransportEvent::Refused { peer: Some(from), reason }).await;
         return tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.map(drop);
     }

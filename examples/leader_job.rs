@@ -29,27 +29,34 @@ impl StateMachine for Counter {
     snapshot_with_serde!(nonblocking);
 }
 
-/// The external system. Holds the latest term, which is the fencing token, and the count.
+/// The external system. Rejects a count from a term older than the latest term that it has seen.
 /// In a database, the term would be a column and a condition of each update.
 #[derive(Default)]
-struct Dashboard(Mutex<(Generation, u64)>);
+struct Dashboard(Mutex<Published>);
+
+#[derive(Clone, Copy, Default)]
+struct Published {
+    /// The fencing token.
+    term: Generation,
+    count: u64,
+}
 
 impl Dashboard {
     fn publish(&self, term: Generation, count: u64) -> Result<(), String> {
         let mut shown = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if term < shown.0 {
-            return Err(format!("term {term} is stale, the current term is {}", shown.0));
+        if term < shown.term {
+            return Err(format!("term {term} is stale, the current term is {}", shown.term));
         }
-        *shown = (term, count);
+        *shown = Published { term, count };
         Ok(())
     }
 
     /// Waits until the dashboard shows `count`. Returns the term in which the count was published.
-    async fn shows(&self, count: u64) -> Generation {
+    async fn wait_for_count(&self, count: u64) -> Generation {
         loop {
             let shown = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if shown.1 == count {
-                return shown.0;
+            if shown.count == count {
+                return shown.term;
             }
             sleep(Duration::from_millis(10)).await;
         }
@@ -96,7 +103,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         nodes.push(node);
     }
     nodes[0].propose(2).await?;
-    let first = dashboard.shows(2).await;
+    let first = dashboard.wait_for_count(2).await;
     println!("node {} publishes 2 in term {}", first.node, first.round);
 
     // Partitions the leader. A delayed request of that leader arrives further below.
@@ -104,7 +111,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let other = if first.node == nodes[0].id() { &nodes[1] } else { &nodes[0] };
     other.watch().wait_for(|status| status.leader.is_some_and(|leader| leader != first.node)).await?;
     other.propose(40).await?;
-    let second = dashboard.shows(42).await;
+    let second = dashboard.wait_for_count(42).await;
     println!("node {} publishes 42 in term {}", second.node, second.round);
     let late = dashboard.publish(first, 2);
     println!("the late request of node {}: {late:?}", first.node);

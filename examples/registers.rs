@@ -76,8 +76,8 @@ impl ChildNode {
         let mut command = Command::new(std::env::current_exe()?);
         command.args([&node.to_string(), directory]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn()?;
-        let stdin = process.stdin.take().ok_or("its input is piped")?;
-        let stdout = BufReader::new(process.stdout.take().ok_or("its output is piped")?).lines();
+        let stdin = process.stdin.take().ok_or("the child's stdin is not piped")?;
+        let stdout = BufReader::new(process.stdout.take().ok_or("the child's stdout is not piped")?).lines();
         Ok(Self { process, stdin, stdout })
     }
 

@@ -38,30 +38,35 @@ impl Queryable for Usage {
 }
 
 /// Starts or restarts a tenant's replica on a machine. A new group bootstraps once all 3 machines have started their replicas.
-fn serve(host: &Host, port: &ClientListener, tenant: GroupId) -> Fallible<()> {
-    Ok(port.add_group(host.group(tenant, 1..=3, Usage::default()).start()?)?)
+fn serve(host: &Host, listener: &ClientListener, tenant: GroupId) -> Fallible<()> {
+    Ok(listener.add_group(host.group(tenant, 1..=3, Usage::default()).start()?)?)
 }
 
 /// Starts 3 machines, each with the tenants in its directory.
 async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
-    let any = "127.0.0.1:0";
-    let sockets = [(1, Tcp::listen(any).await?), (2, Tcp::listen(any).await?), (3, Tcp::listen(any).await?)];
+    let any_port = "127.0.0.1:0";
+    let sockets = [
+        (1, Tcp::listen(any_port).await?),
+        (2, Tcp::listen(any_port).await?),
+        (3, Tcp::listen(any_port).await?),
+    ];
     let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
     let mut machines = Vec::new();
     for (id, socket) in sockets {
         let logs = SharedFileLog::open(directory.join(format!("host-{id}")))?;
         let host =
             Host::builder("usage", id).storage(logs).transport(socket.with_peers(id, &peers)).start()?;
-        let port = ClientListenerConfig::default().open_on_host(any, &host, ClientAccess::default()).await?;
-        host.groups().into_iter().try_for_each(|tenant| serve(&host, &port, tenant))?;
-        machines.push((host, port));
+        let listener =
+            ClientListenerConfig::default().open_on_host(any_port, &host, ClientAccess::default()).await?;
+        host.groups().into_iter().try_for_each(|tenant| serve(&host, &listener, tenant))?;
+        machines.push((host, listener));
     }
     Ok(machines)
 }
 
 fn client(machines: &[(Host, ClientListener)], tenant: u32) -> Client<Usage> {
-    let ports = machines.iter().map(|(host, port)| (host.id(), port.local_addr().to_string()));
-    Client::of_group("usage", tenant, ports, ClientConfig::default())
+    let addresses = machines.iter().map(|(host, listener)| (host.id(), listener.local_addr().to_string()));
+    Client::of_group("usage", tenant, addresses, ClientConfig::default())
 }
 
 #[tokio::main]
@@ -69,13 +74,13 @@ async fn main() -> Fallible<()> {
     let directory = tempfile::tempdir()?;
     let machines = start(directory.path()).await?;
     for tenant in 1..=20 {
-        machines.iter().try_for_each(|(host, port)| serve(host, port, GroupId(tenant)))?;
+        machines.iter().try_for_each(|(host, listener)| serve(host, listener, GroupId(tenant)))?;
     }
     for tenant in 1..=20 {
         client(&machines, tenant).execute(&u64::from(100 * tenant)).await?;
     }
-    for (host, port) in machines {
-        port.remove_group(13); // tenant 13 leaves, and its data is deleted
+    for (host, listener) in machines {
+        listener.remove_group(13); // tenant 13 leaves, and its data is deleted
         host.remove(13).await?;
         host.shutdown().await;
     }

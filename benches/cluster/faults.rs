@@ -101,10 +101,10 @@ async fn stall(name: &str, cluster: &Cluster, disk: &DiskFaults, time: Duration)
         let buckets = completed.iter().skip(from).take(to.saturating_sub(from).max(1));
         buckets.sum::<u64>() as f64 / to.saturating_sub(from).max(1) as f64
     };
-    let (stalled, over) = (bucket(stall_at), bucket(stall_at + STALL));
-    let before = mean(stalled / 4, stalled);
-    let during = mean(stalled + 1, over);
-    let recovery = completed.iter().skip(over).position(|count| *count as f64 >= before / 2.0);
+    let (stall_start, stall_end) = (bucket(stall_at), bucket(stall_at + STALL));
+    let before = mean(stall_start / 4, stall_start);
+    let during = mean(stall_start + 1, stall_end);
+    let recovery = completed.iter().skip(stall_end).position(|count| *count as f64 >= before / 2.0);
     let recovery = recovery
         .map_or("not in this run".to_owned(), |after| format!("{} ms", after as u128 * BUCKET.as_millis()));
     let elections = cluster.leader().status().generation.round - generation.round;

@@ -133,12 +133,17 @@ fn main() -> Result<(), Failure> {
 fn limits(time: Duration) -> Result<(), Failure> {
     let dir = tempfile::tempdir()?;
     println!("\n| limit of the machine | p50 ms | p99 ms | p99.9 ms |\n|---|---|---|---|");
-    for (name, it) in [
+    for (name, latency) in [
         ("write + fdatasync, 512 bytes, zero-filled file", limits::sync_latency(dir.path(), 1, time)?),
         ("the same, three files at once", limits::sync_latency(tempfile::tempdir()?.path(), 3, time)?),
         ("loopback round trip, 64 bytes", limits::loopback_round_trip(time)?),
     ] {
-        println!("| {name} | {:.3} | {:.3} | {:.3} |", it.ms_at(0.5), it.ms_at(0.99), it.ms_at(0.999));
+        println!(
+            "| {name} | {:.3} | {:.3} | {:.3} |",
+            latency.ms_at(0.5),
+            latency.ms_at(0.99),
+            latency.ms_at(0.999)
+        );
     }
     Ok(())
 }
@@ -176,25 +181,25 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
     );
     println!("|---|---|---|---|---|---|---|---|---|---|");
     let wanted = clients.iter().map(|clients| (*clients, 1)).chain([(64, BATCH)]);
-    let (mut ours_over_clients, mut ceiling_over_clients) = (Vec::new(), Vec::new());
+    let (mut cluster_points, mut ceiling_points) = (Vec::new(), Vec::new());
     for (clients, batch) in wanted {
         let mut figures: [Vec<f64>; 9] = Default::default();
         for _ in 0..rounds {
             let sync = limits::sync_latency(tempfile::tempdir()?.path(), 1, time / 4)?;
-            let ours = cluster.writes(clients, batch, PAYLOAD_BYTES, time).await?;
+            let measured = cluster.writes(clients, batch, PAYLOAD_BYTES, time).await?;
             let bound = {
                 let ceiling = ceiling.clone();
                 closed_loop(clients * batch, time, 1, move |_| ceiling.write(vec![7; PAYLOAD_BYTES])).await?
             };
-            let at = |quantile| ours.latency.ms_at(quantile);
+            let at = |quantile| measured.latency.ms_at(quantile);
             let round = [
-                ours.per_second,
+                measured.per_second,
                 at(0.5),
                 at(0.99),
                 at(0.999),
                 at(0.5) / sync.ms_at(0.5),
                 bound.per_second,
-                ours.per_second / bound.per_second,
+                measured.per_second / bound.per_second,
                 bound.latency.ms_at(0.5) / sync.ms_at(0.5),
                 bound.latency.ms_at(0.99) / bound.latency.ms_at(0.5),
             ];
@@ -203,8 +208,8 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
         let [rate, p50, p99, p999, syncs, bound, share, bound_syncs, bound_tail] =
             figures.map(|figures| median(&figures));
         if batch == 1 {
-            ours_over_clients.push((clients as f64, rate));
-            ceiling_over_clients.push((clients as f64, bound));
+            cluster_points.push((clients as f64, rate));
+            ceiling_points.push((clients as f64, bound));
         }
         let name = if batch == 1 { clients.to_string() } else { format!("{clients}, {batch} at once") };
         println!(
@@ -216,8 +221,8 @@ async fn durable(clients: &[usize], rounds: usize, time: Duration, plots: &mut P
     if let Some(ceiling) = std::sync::Arc::into_inner(ceiling) {
         ceiling.stop();
     }
-    plots.series(Plot::Clients, "TCP and files", ours_over_clients);
-    plots.series(Plot::Clients, "ceiling (TCP, files)", ceiling_over_clients);
+    plots.series(Plot::Clients, "TCP and files", cluster_points);
+    plots.series(Plot::Clients, "ceiling (TCP, files)", ceiling_points);
     Ok(())
 }
 

@@ -57,7 +57,7 @@ pub(crate) async fn compare(
             }
         }
         let median_by =
-            |of: &dyn Fn(&[f64]) -> f64| median(&rates.iter().map(|it| of(it)).collect::<Vec<_>>());
+            |figure: &dyn Fn(&[f64]) -> f64| median(&rates.iter().map(|it| figure(it)).collect::<Vec<_>>());
         let cells: Vec<_> = (0..clusters.len()).map(|at| format!("{:.0}", median_by(&|it| it[at]))).collect();
         println!("| {clients} | {} | {:.2} |", cells.join(" | "), median_by(&ratio));
     }

@@ -74,6 +74,13 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The memory of a host.
+#[derive(Clone, Copy)]
+struct MemoryUse {
+    heap_bytes: f64,
+    resident_bytes: u64,
+}
+
 /// The 3 host processes, and the number of groups that they have started.
 struct Hosts {
     processes: Vec<Process>,
@@ -139,7 +146,7 @@ impl Hosts {
     }
 
     /// Starts groups until there are `groups`, and writes once to each. If `quiesces` is true, waits until they are quiescent.
-    fn grow(&mut self, groups: u32, quiesces: bool) -> Result<(), Failure> {
+    fn start_groups(&mut self, groups: u32, quiesces: bool) -> Result<(), Failure> {
         while self.groups < groups {
             let before = self.groups;
             self.groups = groups.min(before + START_BATCH);
@@ -160,15 +167,15 @@ impl Hosts {
 
     /// Prints the resource usage of the first host while it is idle.
     ///
-    /// `empty` is the host's heap and resident bytes with only 1 group. `half` is its resident bytes with half of the groups, which includes
+    /// `empty` is the host's memory with only 1 group. `resident_at_half` is its resident bytes with half of the groups, which includes
     /// the memory that the allocator retains after a start of [`START_BATCH`] groups.
     #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     fn print_idle(
         &mut self,
         state: &str,
         time: Duration,
-        empty: (f64, u64),
-        half: u64,
+        empty: MemoryUse,
+        resident_at_half: u64,
     ) -> Result<(), Failure> {
         let id = self.processes[0].id();
         thread::sleep(time / 2);
@@ -176,10 +183,10 @@ impl Hosts {
         thread::sleep(time);
         let share =
             100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
-        let each = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
-        let resident = each(self.resident()?.saturating_sub(empty.1) as f64);
-        let further = 2.0 * each(self.resident()?.saturating_sub(half) as f64);
-        let heap = each(ask(&mut self.processes[0], "heap", 0)? - empty.0);
+        let kib_per_group = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
+        let resident = kib_per_group(self.resident()?.saturating_sub(empty.resident_bytes) as f64);
+        let further = 2.0 * kib_per_group(self.resident()?.saturating_sub(resident_at_half) as f64);
+        let heap = kib_per_group(ask(&mut self.processes[0], "heap", 0)? - empty.heap_bytes);
         let [threads, files] =
             ["task", "fd"].map(|what| fs::read_dir(format!("/proc/{id}/{what}")).map_or(0, Iterator::count));
         println!(
@@ -238,13 +245,16 @@ fn main() -> Result<(), Failure> {
         }
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
         let mut hosts = Hosts::start(directory.path(), quiesces)?;
-        hosts.grow(1, quiesces)?;
-        let empty = (ask(&mut hosts.processes[0], "heap", 0)?, hosts.resident()?);
-        hosts.grow(groups / 2, quiesces)?;
+        hosts.start_groups(1, quiesces)?;
+        let empty = MemoryUse {
+            heap_bytes: ask(&mut hosts.processes[0], "heap", 0)?,
+            resident_bytes: hosts.resident()?,
+        };
+        hosts.start_groups(groups / 2, quiesces)?;
         thread::sleep(time);
-        let half = hosts.resident()?;
-        hosts.grow(groups, quiesces)?;
-        hosts.print_idle(if quiesces { "quiescent" } else { "active" }, time, empty, half)?;
+        let resident_at_half = hosts.resident()?;
+        hosts.start_groups(groups, quiesces)?;
+        hosts.print_idle(if quiesces { "quiescent" } else { "active" }, time, empty, resident_at_half)?;
         if quiesces {
             failovers.push(hosts.fail_over(directory.path())?);
         }

@@ -226,8 +226,11 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     }
     println!("| groups | writes per second | % of one group | p50 ms | p99 ms |\n|---|---|---|---|---|");
     for (count, [rates, p50, p99]) in counts.iter().zip(&results) {
-        let shares: Vec<f64> =
-            rates.iter().zip(&results[0][0]).map(|(rate, of_one)| 100.0 * rate / of_one).collect();
+        let shares: Vec<f64> = rates
+            .iter()
+            .zip(&results[0][0])
+            .map(|(rate, single_group_rate)| 100.0 * rate / single_group_rate)
+            .collect();
         let name = if *count == 0 { "1, without a host".to_owned() } else { count.to_string() };
         println!(
             "| {name} | {:.0} | {:.0} | {:.2} | {:.2} |",

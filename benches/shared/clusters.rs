@@ -174,9 +174,10 @@ impl Cluster {
 
 /// Waits until the new log in `directory` has preallocated its next segment. That one-time write of zeros would distort measurements.
 async fn wait_for_preallocation(directory: &Path) -> Result<(), Failure> {
-    let is_spare = |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
+    // A new log has a header-only segment 1 and writes to segment 2, so segment 3 is the preallocated file.
+    let is_next_segment = |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
     let filled = async {
-        while !std::fs::read_dir(directory)?.flatten().any(is_spare) {
+        while !std::fs::read_dir(directory)?.flatten().any(is_next_segment) {
             sleep(Duration::from_millis(20)).await;
         }
         Ok(())

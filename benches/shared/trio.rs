@@ -38,9 +38,9 @@ struct Network<M> {
     messages: VecDeque<(NodeId, Vec<Outgoing<M>>)>,
     /// The entries of the messages that have any, in the order of `messages`.
     blocks: VecDeque<Block>,
-    /// Empty buffers for reuse, like `spare_blocks`.
-    spare_messages: Vec<Vec<Outgoing<M>>>,
-    spare_blocks: Vec<Block>,
+    /// Empty buffers for reuse, like `free_blocks`.
+    free_messages: Vec<Vec<Outgoing<M>>>,
+    free_blocks: Vec<Block>,
 }
 
 /// The entries of one message. Each receiver gets its own copy, as it would from the network.
@@ -95,8 +95,8 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
             network: Network {
                 messages: VecDeque::new(),
                 blocks: VecDeque::new(),
-                spare_messages: Vec::new(),
-                spare_blocks: Vec::new(),
+                free_messages: Vec::new(),
+                free_blocks: Vec::new(),
             },
             command: command.clone(),
             single_body: single_body.freeze(),
@@ -125,13 +125,18 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
 
     /// Proposes the command `count` times at the leader, and delivers all messages. Followers learn the final commit index in the next round.
     pub fn round(&mut self, count: usize) -> Result<(), Failure> {
-        let (entries, each) = if BATCHED { (1, count) } else { (count, 1) };
+        let (entries, commands_per_entry) = if BATCHED { (1, count) } else { (count, 1) };
         for _ in 0..entries {
-            let body = if each == 1 { self.single_body.clone() } else { self.batch_body(each)? };
+            let body = if commands_per_entry == 1 {
+                self.single_body.clone()
+            } else {
+                self.batch_body(commands_per_entry)?
+            };
             self.sequence += 1;
             let proposal =
                 ProposalId { node: NodeId(1), incarnation: Incarnation(1), sequence: self.sequence };
-            let entry = Entry::new(EntryKind::Commands, each as u32, proposal, LogTime::ZERO, body);
+            let entry =
+                Entry::new(EntryKind::Commands, commands_per_entry as u32, proposal, LogTime::ZERO, body);
             self.step(self.leader, Event::Propose(entry));
         }
         self.deliver_all();
@@ -156,9 +161,9 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
     pub fn compact(&mut self) {
         for member in &mut self.members {
             // A node that has applied nothing keeps its whole log.
-            let kept = member.applied.max(member.first);
-            member.log.drain(..member.position(kept));
-            member.first = kept;
+            let first_kept = member.applied.max(member.first);
+            member.log.drain(..member.position(first_kept));
+            member.first = first_kept;
         }
     }
 
@@ -173,10 +178,10 @@ impl<E: Engine, const BATCHED: bool> Trio<E, BATCHED> {
                 member.process_effects(self.now, to, &mut self.network);
                 if let Some(mut block) = block {
                     block.clear();
-                    self.network.spare_blocks.push(block);
+                    self.network.free_blocks.push(block);
                 }
             }
-            self.network.spare_messages.push(messages);
+            self.network.free_messages.push(messages);
         }
     }
 
@@ -215,7 +220,7 @@ impl<E: Engine> Member<E> {
         for (to, range) in
             self.effects.sends.iter().filter_map(|outgoing| Some((outgoing.to, outgoing.entries?)))
         {
-            let mut block = network.spare_blocks.pop().unwrap_or_default();
+            let mut block = network.free_blocks.pop().unwrap_or_default();
             let bytes = self.read(range, &mut block);
             let last = Index(range.first.0 + block.len() as u64 - 1);
             self.sent.push(Sent { to, first: range.first, last, bytes });
@@ -271,7 +276,7 @@ impl<E: Engine> Member<E> {
             .retain(|outgoing| matches!(outgoing.after, After::Now) || engine.still_true(&outgoing.message));
         if !self.outbox.is_empty() {
             let messages =
-                std::mem::replace(&mut self.outbox, network.spare_messages.pop().unwrap_or_default());
+                std::mem::replace(&mut self.outbox, network.free_messages.pop().unwrap_or_default());
             network.messages.push_back((id, messages));
         }
     }

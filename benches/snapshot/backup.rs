@@ -40,11 +40,11 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
         let plain =
             || FileTransfer::new(files.clone(), plan.state.bytes(), None).write_source(Duration::ZERO);
         let backup = || back_up(&address, &files.join("backup"));
-        let mut works: [(&str, &dyn Fn() -> _); 2] = [("a plain file", &plain), ("a backup", &backup)];
+        let mut operations: [(&str, &dyn Fn() -> _); 2] = [("a plain file", &plain), ("a backup", &backup)];
         // Alternate the order, because the disk may still be busy with the first operation when the second begins.
-        works.rotate_left(round as usize % 2);
+        operations.rotate_left(round as usize % 2);
         measure_during(leader, plan, "nothing", &|| Ok(()))?;
-        works.into_iter().try_for_each(|(name, work)| measure_during(leader, plan, name, work))?;
+        operations.into_iter().try_for_each(|(name, work)| measure_during(leader, plan, name, work))?;
         fs::remove_dir_all(&files)?;
         // Wait until the disk has freed the files, and the leader has compacted its log.
         sleep(MARGIN * (1 + (plan.state.bytes() >> 29) as u32));
@@ -92,9 +92,9 @@ fn measure_during(
         return Err("the response to `end` must have 3 numbers".into());
     };
     let elections = leader.numbers::<u64>("term")?[0] - term;
-    let grew = leader.peak_bytes()? as f64 / before as f64;
+    let memory_growth = leader.peak_bytes()? as f64 / before as f64;
     println!(
-        "{name:<12} {took:>5.1} s  {longest_stall:>7.0} ms  {slowest:>10.0} ms  {elections:>9}  {grew:.2} times {} MiB",
+        "{name:<12} {took:>5.1} s  {longest_stall:>7.0} ms  {slowest:>10.0} ms  {elections:>9}  {memory_growth:.2} times {} MiB",
         before >> 20
     );
     Ok(())

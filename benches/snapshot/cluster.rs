@@ -49,9 +49,9 @@ pub(crate) struct Latencies {
 /// The measurements of one snapshot transfer.
 pub(crate) struct Transfer {
     pub(crate) p99: Latencies,
-    /// The sender's resident bytes before the transfer. `sender_grew` is the peak growth from there.
+    /// The sender's resident bytes before the transfer. `sender_growth` is the peak growth from there.
     pub(crate) sender_before: u64,
-    pub(crate) sender_grew: u64,
+    pub(crate) sender_growth: u64,
     /// Bytes of values that were overwritten while the snapshot was being taken.
     pub(crate) overwritten: u64,
     /// The receiver's peak resident bytes.
@@ -227,14 +227,14 @@ impl Cluster {
         p99.phases[2] = (self.lap()?, phase_start.elapsed());
         p99.whole = self.end()?;
         // The kernel counts memory in per-thread batches, so the peak can be slightly below the earlier value.
-        let sender_grew = self.leader().peak_bytes()?.saturating_sub(sender_before);
+        let sender_growth = self.leader().peak_bytes()?.saturating_sub(sender_before);
         let receiver = learner.peak_bytes()?;
         self.leader().ask(format!("remove {id}"))?;
         drop(learner);
         fs::remove_dir_all(self.directory.join(id.to_string()))?;
         sleep(PAUSE);
         let overwritten = written * self.plan.state.value_bytes;
-        Ok(Transfer { p99, sender_before, sender_grew, overwritten, receiver })
+        Ok(Transfer { p99, sender_before, sender_growth, overwritten, receiver })
     }
 
     /// Returns true while the leader is writing a snapshot.

@@ -98,21 +98,21 @@ fn p99_ms(latency: &Histogram<u64>) -> f64 {
 /// Issues the due writes at every [`TICK`], and records their latencies, until the load is stopped.
 async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Shared>) {
     let begin = Instant::now();
-    let (mut due, mut owed, mut running) = (begin, 0, JoinSet::new());
-    let (mut number, mut ticked, mut longest_stall) = (0_u64, begin, Duration::ZERO);
+    let (mut due, mut owed_milliwrites, mut running) = (begin, 0, JoinSet::new());
+    let (mut number, mut last_tick, mut longest_stall) = (0_u64, begin, Duration::ZERO);
     while !shared.should_stop.load(Ordering::Relaxed) {
         due += TICK;
         sleep_until(due).await;
-        longest_stall = longest_stall.max(ticked.elapsed());
-        ticked = Instant::now();
-        owed += per_second;
+        longest_stall = longest_stall.max(last_tick.elapsed());
+        last_tick = Instant::now();
+        owed_milliwrites += per_second;
         let write = |_| {
             // Knuth's 64-bit linear congruential generator. Only its upper bits are random.
             number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             node.propose(state.overwrite(number >> 20))
         };
-        let writes: Vec<_> = (0..owed / 1000).map(write).collect();
-        owed %= 1000;
+        let writes: Vec<_> = (0..owed_milliwrites / 1000).map(write).collect();
+        owed_milliwrites %= 1000;
         let shared = Arc::clone(&shared);
         running.spawn(async move {
             let responses = join_all(writes).await;
@@ -128,6 +128,6 @@ async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Sha
         while running.try_join_next().is_some() {}
     }
     shared.latency.lock().unwrap_or_else(PoisonError::into_inner).longest_stall =
-        longest_stall.max(ticked.elapsed());
+        longest_stall.max(last_tick.elapsed());
     while running.join_next().await.is_some() {}
 }

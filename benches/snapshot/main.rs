@@ -104,15 +104,15 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
             "p99 {idle:.2} ms idle, {baseline} beside a plain file transfer, {} beside the snapshot",
             transfer.p99
         );
-        let Transfer { p99, sender_before, sender_grew, overwritten, receiver, .. } = transfer;
+        let Transfer { p99, sender_before, sender_growth, overwritten, receiver, .. } = transfer;
         println!(
             "    the sender had {} MiB and grew by {} MiB, of which {} MiB overwritten; the receiver had {} MiB at most",
             sender_before >> 20,
-            sender_grew >> 20,
+            sender_growth >> 20,
             overwritten >> 20,
             receiver >> 20
         );
-        sender_extra = sender_extra.max(sender_grew.cast_signed() - overwritten.cast_signed());
+        sender_extra = sender_extra.max(sender_growth.cast_signed() - overwritten.cast_signed());
         receiver_extra = receiver_extra.max(receiver.cast_signed() - cluster.state_bytes.cast_signed());
         ratios.push(p99.whole / baseline.whole);
     }

@@ -67,11 +67,11 @@ struct Cluster {
 impl Cluster {
     /// Starts 7 members. Then injects the faults if `is_faulty` is true, and otherwise kills the last 3 members.
     fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {
-        let at =
+        let addresses =
             free_ports::<{ UNREACHABLE as usize }>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let faults_enabled = Arc::new(AtomicBool::new(false));
         let address = |from: u64, to: u64| -> Result<SocketAddr, Failure> {
-            let real = at[to as usize - 1];
+            let real = addresses[to as usize - 1];
             Ok(match (from, to) {
                 _ if !is_faulty || from == to => real,
                 (_, UNREACHABLE) => proxy::start(real, Fault::Blackhole, &faults_enabled)?,

@@ -54,7 +54,7 @@ pub(crate) fn recording_of<R: BufRead>(logs: impl IntoIterator<Item = R>) -> io:
 /// Adds a stop event for each node that starts again without having logged a stop, as after SIGKILL. The event has the time at which a peer
 /// lost its connection to the node.
 fn add_missing_stops(events: &mut Vec<Event>) {
-    let (mut last_own, mut lost, mut ends) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let (mut last_kind, mut lost, mut stops) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for event in &*events {
         if let (Kind::Link, Some(peer)) = (event.kind, event.peer) {
             // After a restart, a peer may reconnect before the node logs its start. So a lost connection is remembered until the next loss.
@@ -68,13 +68,13 @@ fn add_missing_stops(events: &mut Vec<Event>) {
         // Plain messages can precede a node's start event, because the node opens its log first.
         let Some(node) = event.node.filter(|_| event.kind != Kind::Note) else { continue };
         let at = lost.remove(&node).map(|(at, _)| at).filter(|_| event.kind == Kind::Start);
-        if let Some(at) = at.filter(|_| last_own.get(&node).is_some_and(|kind| *kind != Kind::Stop)) {
+        if let Some(at) = at.filter(|_| last_kind.get(&node).is_some_and(|kind| *kind != Kind::Stop)) {
             let what = "stopped without a log line: its peers lost the connection at this time";
-            ends.push(Event::new(at, Kind::Stop).on(NodeId(node)).saying(what));
+            stops.push(Event::new(at, Kind::Stop).on(NodeId(node)).saying(what));
         }
-        last_own.insert(node, event.kind);
+        last_kind.insert(node, event.kind);
     }
-    events.extend(ends);
+    events.extend(stops);
     events.sort_by_key(|event| event.at);
 }
 
@@ -95,7 +95,7 @@ fn event(line: &[u8]) -> Option<Event> {
         _ => Kind::Note,
     };
     let mut event = Event::new(at, kind).saying(event_text(&line, fields, message));
-    event.node = number(fields.get("node")).or_else(|| of_span(&line));
+    event.node = number(fields.get("node")).or_else(|| node_of_span(&line));
     event.peer = number(fields.get("peer"));
     event.term = fields.get("generation").and_then(Value::as_str).map(str::to_owned);
     event.role = role;
@@ -104,7 +104,7 @@ fn event(line: &[u8]) -> Option<Event> {
 }
 
 /// Returns the node ID from the line's `node` span.
-fn of_span(line: &Value) -> Option<u64> {
+fn node_of_span(line: &Value) -> Option<u64> {
     let spans = line["spans"].as_array().into_iter().flatten().chain([&line["span"]]);
     spans.filter(|span| span["name"] == "node").find_map(|span| number(span.get("id")))
 }

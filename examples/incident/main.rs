@@ -30,8 +30,9 @@ fn main() -> io::Result<()> {
 fn draw(arguments: &Arguments) -> io::Result<()> {
     let mut logs = Vec::new();
     for path in &arguments.logs {
-        let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-        logs.push(BufReader::new(File::open(path).map_err(named)?));
+        let with_path =
+            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+        logs.push(BufReader::new(File::open(path).map_err(with_path)?));
     }
     let (mut recording, skipped) = log_lines::recording_of(logs)?;
     if skipped > 0 {

@@ -74,9 +74,9 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
     if failed.into_inner() {
         return false;
     }
-    page::of_first::<E>(arguments);
+    page::write_first_seed::<E>(arguments);
     if !missing_events.is_empty() {
-        println!("never happened, so nothing was shown of it: {missing_events:?}");
+        println!("these kinds of event never occurred, so they were not tested: {missing_events:?}");
     }
     missing_events.is_empty()
 }

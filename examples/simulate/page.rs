@@ -14,7 +14,7 @@ pub(crate) fn recorded(arguments: &Arguments, run: Run) -> Run {
 }
 
 /// Reruns the first seed and writes its page, if `--html` is given. For a campaign without violations.
-pub(crate) fn of_first<E: Engine>(arguments: &Arguments) {
+pub(crate) fn write_first_seed<E: Engine>(arguments: &Arguments) {
     if arguments.html.is_some() {
         let plan = arguments.plan(arguments.from);
         let mut run = recorded(arguments, arguments.run(&plan));

@@ -76,7 +76,7 @@ impl FileLog {
     /// Former form of [`open_in_with_config`](Self::open_in_with_config).
     #[doc(hidden)]
     #[deprecated(note = "use `FileLog::open_in_with_config`")]
-    pub fn open_in(folder: Arc<dyn Folder>, options: FileLogOptions) -> Result<Self, StorageError> {
-        Self::open_in_with_config(folder, options.into())
+    pub fn open_in(directory: Arc<dyn Folder>, options: FileLogOptions) -> Result<Self, StorageError> {
+        Self::open_in_with_config(directory, options.into())
     }
 }

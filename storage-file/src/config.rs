@@ -77,6 +77,6 @@ impl RecoveryMode {
     /// Returns whether this mode allows truncating a damaged log of `store`.
     #[allow(deprecated, reason = "the deprecated variant has the same effect")]
     pub(crate) fn truncates(self, store: StoreId) -> bool {
-        matches!(self, Self::UnsafeTruncate(named) | Self::UnsafeCut(named) if named == store)
+        matches!(self, Self::UnsafeTruncate(named_store) | Self::UnsafeCut(named_store) if named_store == store)
     }
 }

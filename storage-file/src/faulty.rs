@@ -88,7 +88,7 @@ impl FaultPlan {
         plan.failures.insert((operation, number), failure);
     }
 
-    /// Limits the free space to `bytes`, or removes the limit with `None`. Removing or truncating a file frees its space.
+    /// Limits the free disk space to `bytes`, or removes the limit with `None`. Removing or truncating a file frees its space.
     pub fn set_room(&self, bytes: Option<u64>) {
         let mut plan = lock(&self.plan);
         (plan.free_bytes, plan.refusals_left) = (bytes, None);
@@ -134,7 +134,7 @@ impl FaultPlan {
     }
 
     /// Counts an operation and returns the failure planned for it.
-    fn begin(&self, operation: Operation) -> Option<Failure> {
+    fn count_operation(&self, operation: Operation) -> Option<Failure> {
         let mut plan = lock(&self.plan);
         let count = plan.counts.entry(operation).or_default();
         *count += 1;
@@ -143,7 +143,7 @@ impl FaultPlan {
     }
 
     fn check(&self, operation: Operation) -> io::Result<()> {
-        self.begin(operation).map_or(Ok(()), Failure::check)
+        self.count_operation(operation).map_or(Ok(()), Failure::check)
     }
 
     fn limits_space(&self) -> bool {
@@ -178,7 +178,7 @@ struct FaultyFolder {
 }
 
 impl FaultyFolder {
-    fn file(&self, name: &str, inner: Arc<dyn File>) -> Arc<dyn File> {
+    fn wrap_file(&self, name: &str, inner: Arc<dyn File>) -> Arc<dyn File> {
         self.plan.open_files.fetch_add(1, Ordering::Relaxed);
         Arc::new(FaultyFile { inner, name: name.to_owned(), plan: self.plan.clone() })
     }
@@ -196,11 +196,11 @@ impl Folder for FaultyFolder {
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
         self.plan.check(Operation::Name)?;
-        Ok(self.file(name, self.inner.create(name)?))
+        Ok(self.wrap_file(name, self.inner.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(self.file(name, self.inner.open(name)?))
+        Ok(self.wrap_file(name, self.inner.open(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -270,7 +270,7 @@ impl File for FaultyFile {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         self.plan.notify(Operation::Read, &self.name);
-        let failure = self.plan.begin(Operation::Read);
+        let failure = self.plan.count_operation(Operation::Read);
         failure.map_or(Ok(()), Failure::check)?;
         self.inner.read_at(into, offset)?;
         if let Some(Failure::FlippedBit(bit)) = failure
@@ -284,7 +284,7 @@ impl File for FaultyFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.plan.notify(Operation::Write, &self.name);
-        let failure = self.plan.begin(Operation::Write);
+        let failure = self.plan.count_operation(Operation::Write);
         if matches!(failure, Some(Failure::ShortWrite(_))) {
             self.inner.write_at(&bytes[..bytes.len() / 2], offset)?;
         }
@@ -295,12 +295,12 @@ impl File for FaultyFile {
             return self.inner.write_at(bytes, offset);
         }
         let end = offset + bytes.len() as u64;
-        let grows = end.saturating_sub(self.inner.size()?.max(offset));
-        let missing = grows - self.plan.take_space(grows);
-        if missing == 0 {
+        let growth_bytes = end.saturating_sub(self.inner.size()?.max(offset));
+        let missing_bytes = growth_bytes - self.plan.take_space(growth_bytes);
+        if missing_bytes == 0 {
             return self.inner.write_at(bytes, offset);
         }
-        self.inner.write_at(&bytes[..bytes.len() - missing as usize], offset)?;
+        self.inner.write_at(&bytes[..bytes.len() - missing_bytes as usize], offset)?;
         Err(io::ErrorKind::StorageFull.into())
     }
 

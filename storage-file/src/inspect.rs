@@ -26,7 +26,7 @@ use crate::startup::validation;
 
 /// A log that is open for read-only inspection.
 pub struct Inspection {
-    folder: Arc<dyn Folder>,
+    directory: Arc<dyn Folder>,
     _lock: Box<dyn Lock>,
 }
 
@@ -113,10 +113,10 @@ impl Inspection {
         if !names.any(|name| name.file_name().to_str().is_some_and(is_log_file)) {
             return Err(NO_LOG);
         }
-        let folder = ReadOnlyFolder::new(path.to_owned());
-        let held = folder.lock(LOCK).map_err(StorageError::io("cannot lock", path))?;
-        let lock = held.ok_or_else(|| StorageError::Locked { path: path.to_owned() })?;
-        Ok(Self { folder: Arc::new(folder), _lock: lock })
+        let directory = ReadOnlyFolder::new(path.to_owned());
+        let maybe_lock = directory.lock(LOCK).map_err(StorageError::io("cannot lock", path))?;
+        let lock = maybe_lock.ok_or_else(|| StorageError::Locked { path: path.to_owned() })?;
+        Ok(Self { directory: Arc::new(directory), _lock: lock })
     }
 
     /// Returns the total size of the segment files in bytes.
@@ -126,10 +126,10 @@ impl Inspection {
     pub fn bytes(&self) -> Result<u64, StorageError> {
         let size = |seq: &u64| {
             let name = segment::file_name(*seq);
-            let size = self.folder.open(&name).and_then(|file| file.size());
-            size.map_err(StorageError::io("cannot stat", self.folder.path().join(name)))
+            let size = self.directory.open(&name).and_then(|file| file.size());
+            size.map_err(StorageError::io("cannot stat", self.directory.path().join(name)))
         };
-        recovery::list(&*self.folder)?.iter().map(size).sum()
+        recovery::list(&*self.directory)?.iter().map(size).sum()
     }
 
     /// Calls `each` for every segment in use and, if `with_batches` is set, for every readable batch of group 0. Only
@@ -155,8 +155,8 @@ impl Inspection {
         with_batches: bool,
         mut each: impl FnMut(Part) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let seqs = recovery::list(&*self.folder)?;
-        let mut opened = seqs.into_iter().map(|seq| Segment::open(&*self.folder, seq)).peekable();
+        let seqs = recovery::list(&*self.directory)?;
+        let mut opened = seqs.into_iter().map(|seq| Segment::open(&*self.directory, seq)).peekable();
         while let Some(segment) = opened.next() {
             let segment = match segment {
                 Ok(Some(segment)) => segment,
@@ -168,7 +168,7 @@ impl Inspection {
             };
             each(Part::Segment(SegmentSummary {
                 number: segment.header.seq,
-                file_bytes: ReadBuffer::new(&segment, &*self.folder)?.file_bytes(),
+                file_bytes: ReadBuffer::new(&segment, &*self.directory)?.file_bytes(),
                 first_batch: segment.header.first_batch,
                 prev_end: segment.header.prev_end,
                 oldest_needed: segment.header.oldest_needed,
@@ -176,7 +176,7 @@ impl Inspection {
             if with_batches {
                 let next = opened.peek().and_then(|next| next.as_ref().ok()?.as_ref());
                 walk_batches(
-                    &*self.folder,
+                    &*self.directory,
                     &segment,
                     group,
                     next.map(|next| next.header.prev_end),
@@ -196,17 +196,17 @@ impl Inspection {
     /// # Errors
     /// The error that a starting node would report.
     pub fn verify(&self, mut progress: impl FnMut(u64)) -> Result<Verdict, StartError> {
-        let folder = &*self.folder;
-        let found = recover_read_only(folder, &mut progress);
-        let Found { owner, copied, recovery } =
-            found.or_else(|error| Err(segment::with_store_id(error, validation::store_of(folder)?)))?;
+        let directory = &*self.directory;
+        let found = recover_read_only(directory, &mut progress);
+        let ReadOnlyRecovery { owner, copied, recovery } =
+            found.or_else(|error| Err(segment::with_store_id(error, validation::store_of(directory)?)))?;
         for (id, log) in recovery.logs.iter() {
-            let of_group = (id != LogId::FIRST).then(|| groups::directory_name(id, owner.store));
-            let newest = snapshots::verify(&SnapshotDirectory::new(self.folder.clone(), of_group))?;
-            let marked = log.summary.snapshot_index();
-            if newest < marked {
+            let group_directory = (id != LogId::FIRST).then(|| groups::directory_name(id, owner.store));
+            let newest = snapshots::verify(&SnapshotDirectory::new(self.directory.clone(), group_directory))?;
+            let marked_index = log.summary.snapshot_index();
+            if newest < marked_index {
                 return Err(
-                    StartError::snapshot_missing(NodeId(owner.node), marked, newest).in_group(id.group)
+                    StartError::snapshot_missing(NodeId(owner.node), marked_index, newest).in_group(id.group)
                 );
             }
         }
@@ -245,7 +245,11 @@ impl Inspection {
         group: GroupId,
         entry: impl FnMut(Entry) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        reader::read_all_entries(&*self.folder, &verdict.logs.of_group(group).ok_or(NO_GROUP)?.extents, entry)
+        reader::read_all_entries(
+            &*self.directory,
+            &verdict.logs.of_group(group).ok_or(NO_GROUP)?.extents,
+            entry,
+        )
     }
 }
 
@@ -260,36 +264,39 @@ fn is_log_file(name: &str) -> bool {
 }
 
 /// Result of a read-only recovery.
-struct Found {
+struct ReadOnlyRecovery {
     owner: Owner,
     copied: Option<StorageError>,
     recovery: RecoveredLog,
 }
 
 /// Runs recovery without changing any file. A copied directory is recorded instead of rejected.
-fn recover_read_only(folder: &dyn Folder, progress: &mut dyn FnMut(u64)) -> Result<Found, StorageError> {
-    if !validation::exists(folder)? {
+fn recover_read_only(
+    directory: &dyn Folder,
+    progress: &mut dyn FnMut(u64),
+) -> Result<ReadOnlyRecovery, StorageError> {
+    if !validation::exists(directory)? {
         return Err(NO_LOG);
     }
-    let owner = identity::owner(folder)?;
-    let copied = match copy_guard::check(folder, owner.store, false) {
+    let owner = identity::owner(directory)?;
+    let copied = match copy_guard::check(directory, owner.store, false) {
         Err(error @ StorageError::Foreign { .. }) => Some(error),
         checked => checked.map(|()| None)?,
     };
-    let recovery = recovery::recover(folder, owner.store, recovery::threads(), None, progress)?;
-    Ok(Found { owner, copied, recovery })
+    let recovery = recovery::recover(directory, owner.store, recovery::threads(), None, progress)?;
+    Ok(ReadOnlyRecovery { owner, copied, recovery })
 }
 
 /// Calls `each` for the batches of `group` in `segment`. `end` is the offset at which the valid batches end, or `None` for the last
 /// segment.
 fn walk_batches(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     segment: &Segment,
     group: GroupId,
     end: Option<u64>,
     each: &mut impl FnMut(Part) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
-    let mut scan = Scan::new(segment, folder)?;
+    let mut scan = Scan::new(segment, directory)?;
     while end.is_none_or(|end| scan.offset < end) {
         let (number, offset) = (scan.expected, scan.offset);
         let (mut ops, mut selected, mut mentions_group) = (Vec::new(), GroupId::ZERO, false);
@@ -329,9 +336,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(identity::FILE), b"as it was").unwrap();
         let log = Inspection::open(dir.path()).unwrap();
-        let file = log.folder.open(identity::FILE).unwrap();
+        let file = log.directory.open(identity::FILE).unwrap();
         assert!(file.write_at(b"x", 0).is_err());
-        assert!(snapshots::newest(&*log.folder).unwrap().is_none());
-        assert_eq!(log.folder.list().unwrap(), [identity::FILE]);
+        assert!(snapshots::newest(&*log.directory).unwrap().is_none());
+        assert_eq!(log.directory.list().unwrap(), [identity::FILE]);
     }
 }

@@ -24,23 +24,23 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(crate) struct IoThread {
     /// Job queue of the thread. `None` runs each job immediately on the calling thread, for deterministic simulation.
     thread: Option<mpsc::Sender<Job>>,
-    folder: Arc<Path>,
+    directory: Arc<Path>,
     shared: Arc<Shared>,
 }
 
 impl IoThread {
-    /// Creates an instance that runs jobs on the calling thread. `folder` is only used in error messages.
-    pub(crate) fn inline(folder: &Path, shared: &Arc<Shared>) -> Self {
-        Self { thread: None, folder: folder.into(), shared: shared.clone() }
+    /// Creates an instance that runs jobs on the calling thread. `directory` is only used in error messages.
+    pub(crate) fn inline(directory: &Path, shared: &Arc<Shared>) -> Self {
+        Self { thread: None, directory: directory.into(), shared: shared.clone() }
     }
 
     /// Spawns a thread called `name` that runs the jobs.
-    pub(crate) fn spawn(name: &str, folder: &Path, shared: &Arc<Shared>) -> Result<Self, StorageError> {
+    pub(crate) fn spawn(name: &str, directory: &Path, shared: &Arc<Shared>) -> Result<Self, StorageError> {
         let (jobs, queue) = mpsc::channel::<Job>();
         let run = move || queue.into_iter().for_each(|job| job());
         let started = thread::Builder::new().name(name.to_owned()).spawn(run);
-        started.map_err(StorageError::io("cannot start a thread for", folder))?;
-        Ok(Self { thread: Some(jobs), ..Self::inline(folder, shared) })
+        started.map_err(StorageError::io("cannot start a thread for", directory))?;
+        Ok(Self { thread: Some(jobs), ..Self::inline(directory, shared) })
     }
 
     pub(crate) const fn is_inline(&self) -> bool {
@@ -60,9 +60,9 @@ impl IoThread {
 
     /// Queues a job without waiting for it. If the job panics, the log fails.
     pub(crate) fn post(&self, job: impl FnOnce() + Send + 'static) {
-        let (folder, shared) = (self.folder.clone(), self.shared.clone());
+        let (directory, shared) = (self.directory.clone(), self.shared.clone());
         self.submit(move || {
-            let done = guard(&folder, || {
+            let done = catch_panic(&directory, || {
                 job();
                 Ok(())
             });
@@ -76,10 +76,10 @@ impl IoThread {
         job: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
         let (response, result) = oneshot::channel();
-        let folder = self.folder.clone();
+        let directory = self.directory.clone();
         self.submit(move || {
             // The caller's future may have been dropped.
-            let _ = response.send(guard(&folder, job));
+            let _ = response.send(catch_panic(&directory, job));
         });
         result.await.unwrap_or(Err(StorageError::Poisoned))
     }
@@ -95,15 +95,15 @@ impl IoThread {
     }
 }
 
-/// Runs `work`, and converts a panic into an error that names `folder` and the panic's message.
-pub(crate) fn guard<T>(
-    folder: &Path,
+/// Runs `work`, and converts a panic into an error that names `directory` and the panic's message.
+pub(crate) fn catch_panic<T>(
+    directory: &Path,
     work: impl FnOnce() -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<&str>().copied();
         let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
         let message = format!("{}; report this bug and restart the node", message.unwrap_or("unknown"));
-        Err(StorageError::io("the storage panicked in", folder)(io::Error::other(message)))
+        Err(StorageError::io("the storage panicked in", directory)(io::Error::other(message)))
     })
 }

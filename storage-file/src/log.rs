@@ -15,7 +15,7 @@ use crate::config::FileLogConfig;
 use crate::disk::{Folder, Lock, RealFolder};
 use crate::format::identity;
 use crate::format::operation::LogId;
-use crate::io_thread::{IoThread, guard};
+use crate::io_thread::{IoThread, catch_panic};
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory};
 use crate::startup;
@@ -38,7 +38,7 @@ pub struct FileLog {
     /// `None` until the log is attached.
     pub(crate) writer_thread: Option<WriterThread>,
     /// Counter that gives temporary snapshot files unique names.
-    snapshots_begun: Arc<AtomicU64>,
+    temporary_snapshot_files: Arc<AtomicU64>,
     /// Declared last, so that the directory is unlocked after all I/O has ended.
     _lock: Box<dyn Lock>,
 }
@@ -58,21 +58,24 @@ impl FileLog {
     /// The errors of [`open`](Self::open); [`StorageError::Io`] if an option is out of range.
     pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
         let path = path.as_ref();
-        let folder = RealFolder::open_with(path, config.owner_only)
+        let directory = RealFolder::open_with(path, config.owner_only)
             .map_err(StorageError::io("cannot create the directory", path))?;
-        Self::open_in_with_config(Arc::new(folder), config)
+        Self::open_in_with_config(Arc::new(directory), config)
     }
 
     /// Opens and locks the log in any [`Folder`] implementation, such as a simulated disk, with `config`.
     ///
     /// # Errors
     /// See [`open_with_config`](Self::open_with_config).
-    pub fn open_in_with_config(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
-        let path = folder.path().to_owned();
+    pub fn open_in_with_config(
+        directory: Arc<dyn Folder>,
+        config: FileLogConfig,
+    ) -> Result<Self, StorageError> {
+        let path = directory.path().to_owned();
         let checked = config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error));
         checked.map_err(StorageError::io("cannot open", &path))?;
-        let held = folder.lock(LOCK).map_err(StorageError::io("cannot lock", path.join(LOCK)))?;
-        let lock = held.ok_or_else(|| StorageError::Locked { path: path.clone() })?;
+        let maybe_lock = directory.lock(LOCK).map_err(StorageError::io("cannot lock", path.join(LOCK)))?;
+        let lock = maybe_lock.ok_or_else(|| StorageError::Locked { path: path.clone() })?;
         let shared = Arc::default();
         let io_thread = |name| {
             if config.inline {
@@ -88,14 +91,14 @@ impl FileLog {
             resources: Resources {
                 background: io_thread("quorate-files")?,
                 spares: io_thread("quorate-spares")?,
-                recycled: Arc::new(Recycled::new(folder.clone(), config.segment_bytes)),
+                recycled: Arc::new(Recycled::new(directory.clone(), config.segment_bytes)),
                 segment_bytes: config.segment_bytes,
                 shared_segments_max: config.shared_segments_max,
-                folder,
+                directory,
                 shared,
             },
             writer_thread: None,
-            snapshots_begun: Arc::default(),
+            temporary_snapshot_files: Arc::default(),
             _lock: lock,
         })
     }
@@ -131,7 +134,7 @@ impl FileLog {
             return Err(StorageError::Unsupported { what: "a log can be attached only once" });
         }
         let resources = self.resources.clone();
-        let (writer, recovered) = guard(self.resources.folder.path(), || {
+        let (writer, recovered) = catch_panic(self.resources.directory.path(), || {
             startup::attach(resources, self.config, identity, allows_groups)
         })?;
         self.writer_thread = Some(if self.config.inline {
@@ -145,10 +148,10 @@ impl FileLog {
     /// Returns the snapshot storage of group 0.
     pub(crate) fn file_snapshots(&self) -> FileSnapshots {
         FileSnapshots {
-            directory: SnapshotDirectory::new(self.resources.folder.clone(), None),
+            directory: SnapshotDirectory::new(self.resources.directory.clone(), None),
             io_thread: self.resources.background.clone(),
             recycled: self.resources.recycled.clone(),
-            begun: self.snapshots_begun.clone(),
+            temporary_files_created: self.temporary_snapshot_files.clone(),
         }
     }
 
@@ -158,8 +161,8 @@ impl FileLog {
         if self.resources.shared.is_failed() {
             return Err(StorageError::Poisoned);
         }
-        let Some(refused) = rejection_reason(batch) else { return Ok(writer_thread) };
-        self.resources.shared.fail(StorageError::Unsupported { what: refused });
+        let Some(reason) = rejection_reason(batch) else { return Ok(writer_thread) };
+        self.resources.shared.fail(StorageError::Unsupported { what: reason });
         Err(StorageError::Poisoned)
     }
 }
@@ -171,7 +174,7 @@ impl LogStorage for FileLog {
     type Reader = FileReader;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
-        identity::engine_of(&*self.resources.folder)
+        identity::engine_of(&*self.resources.directory)
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
@@ -210,7 +213,7 @@ impl LogStorage for FileLog {
 
     fn reader(&self) -> FileReader {
         FileReader {
-            folder: self.resources.folder.clone(),
+            directory: self.resources.directory.clone(),
             shared: self.resources.shared.clone(),
             io_thread: self.reads.clone(),
             log: LogId::FIRST,
@@ -248,6 +251,6 @@ impl Drop for FileLog {
 
 impl fmt::Debug for FileLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FileLog").field("path", &self.resources.folder.path()).finish_non_exhaustive()
+        f.debug_struct("FileLog").field("path", &self.resources.directory.path()).finish_non_exhaustive()
     }
 }

@@ -23,13 +23,13 @@ use crate::io_thread::IoThread;
 use crate::shared::Shared;
 
 /// Number of retries to open an older segment while too many files are open.
-const ATTEMPTS: u32 = 100;
+const OPEN_RETRIES: u32 = 100;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the entries of a [`FileLog`](crate::FileLog) or a [`GroupLog`](crate::GroupLog).
 #[derive(Clone)]
 pub struct FileReader {
-    pub(crate) folder: Arc<dyn Folder>,
+    pub(crate) directory: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) io_thread: IoThread,
     pub(crate) log: LogId,
@@ -47,16 +47,16 @@ impl LogReader for FileReader {
         // Look up all extents under one lock, for a consistent view. A segment that is removed meanwhile stays open for this read.
         let extents = self.shared.logs().get(self.log).map(|log| log.extents.find(&range, bytes_max as u64));
         let Some(extents) = extents.filter(|extents| !extents.is_empty()) else { return Ok(Vec::new()) };
-        let folder = self.folder.clone();
-        self.io_thread.run(move || read(&*folder, &extents, bytes_max)).await
+        let directory = self.directory.clone();
+        self.io_thread.run(move || read(&*directory, &extents, bytes_max)).await
     }
 }
 
-fn read(folder: &dyn Folder, extents: &[Extent], bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+fn read(directory: &dyn Folder, extents: &[Extent], bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut bytes = 0;
     for extent in extents {
-        for entry in read_extent(folder, extent)? {
+        for entry in read_extent(directory, extent)? {
             if bytes >= bytes_max && !entries.is_empty() {
                 return Ok(entries);
             }
@@ -69,46 +69,46 @@ fn read(folder: &dyn Folder, extents: &[Extent], bytes_max: usize) -> Result<Vec
 
 /// Calls `each` for every entry in `extents`, in ascending order.
 pub(crate) fn read_all_entries(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     extents: &Extents,
     mut each: impl FnMut(Entry) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let all = extents.find(&(Index::ZERO..Index(u64::MAX)), u64::MAX);
-    all.iter().try_for_each(|extent| read_extent(folder, extent)?.into_iter().try_for_each(&mut each))
+    all.iter().try_for_each(|extent| read_extent(directory, extent)?.into_iter().try_for_each(&mut each))
 }
 
 /// Opens a segment's file. Retries while too many files are open, which is temporary.
-fn open(folder: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> {
-    for _ in 0..ATTEMPTS {
-        match segment.file(folder) {
+fn open(directory: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> {
+    for _ in 0..OPEN_RETRIES {
+        match segment.file(directory) {
             Err(error) if is_out_of_files(&error) => thread::sleep(RETRY_INTERVAL),
             opened => return opened,
         }
     }
-    segment.file(folder)
+    segment.file(directory)
 }
 
 /// Reads and verifies the live entries of one extent.
-pub(crate) fn read_extent(folder: &dyn Folder, extent: &Extent) -> Result<Vec<Entry>, StorageError> {
+pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec<Entry>, StorageError> {
     let segment = &extent.segment;
     let mut bytes = vec![0; extent.bytes as usize];
-    let read = open(folder, segment).and_then(|file| file.read_at(&mut bytes, extent.offset));
+    let read = open(directory, segment).and_then(|file| file.read_at(&mut bytes, extent.offset));
     read.map_err(StorageError::io("cannot read", &segment.path))?;
     let bytes = Bytes::from(bytes);
     let mut entries = Vec::new();
     let mut expected = extent.first;
-    let mut passed = 0;
-    while passed < bytes.len() {
-        let (rest, offset) = (&bytes[passed..], extent.offset + passed as u64);
-        if let Some(between) = between_operations(rest, segment.seed, offset) {
-            passed += between;
+    let mut consumed = 0;
+    while consumed < bytes.len() {
+        let (rest, offset) = (&bytes[consumed..], extent.offset + consumed as u64);
+        if let Some(gap_bytes) = gap_len(rest, segment.seed, offset) {
+            consumed += gap_bytes;
             continue;
         }
-        let (op, taken) = match operation::decode(rest, segment.seed) {
+        let (op, op_bytes) = match operation::decode(rest, segment.seed) {
             Ok(decoded) => decoded,
             Err(problem) => return Err(damaged(extent, offset, expected, &problem)),
         };
-        passed += taken;
+        consumed += op_bytes;
         let DecodedOp::Put(found) = op else { continue };
         for entry in found.each(|body| bytes.slice_ref(body)) {
             let entry = entry.map_err(|problem| damaged(extent, offset, expected, &problem.to_string()))?;
@@ -129,14 +129,14 @@ pub(crate) fn read_extent(folder: &dyn Folder, extent: &Extent) -> Result<Vec<En
 }
 
 /// Returns the length of the batch header or padding at the front of `at`, or `None` if `at` begins with neither.
-fn between_operations(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
+fn gap_len(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
     if at.iter().take(ALIGNMENT as usize).all(|byte| *byte == 0) {
         return Some(ALIGNMENT as usize);
     }
     let (header, _) = BatchHeader::decode(at, seed, offset)?;
     // The padding of an end marker has no checksum and no meaning, so damage to it is ignored.
-    let filling = if header.op_count == 0 { header.body_bytes } else { 0 };
-    Some(HEADER_BYTES + filling as usize)
+    let padding = if header.op_count == 0 { header.body_bytes } else { 0 };
+    Some(HEADER_BYTES + padding as usize)
 }
 
 fn damaged(extent: &Extent, offset: u64, index: Index, problem: &str) -> StorageError {

@@ -80,8 +80,8 @@ impl Shared {
     }
 
     /// Reports all batches up to `seq` as durable.
-    pub(crate) fn publish(&self, seq: WriteSeq) {
-        self.change(|progress| {
+    pub(crate) fn publish_durable(&self, seq: WriteSeq) {
+        self.update_progress(|progress| {
             progress.durable = Some(seq);
             true
         });
@@ -89,7 +89,7 @@ impl Shared {
 
     /// Records a failure, after which nothing more becomes durable. Only the first failure is kept.
     pub(crate) fn fail(&self, error: StorageError) {
-        self.change(|progress| {
+        self.update_progress(|progress| {
             if matches!(progress.failure, Failure::None) {
                 progress.failure = Failure::Unreported(error);
             }
@@ -98,7 +98,7 @@ impl Shared {
     }
 
     pub(crate) fn set_overdue(&self, groups: Vec<GroupId>) {
-        self.change(|progress| {
+        self.update_progress(|progress| {
             progress.overdue = groups;
             !progress.overdue.is_empty()
         });
@@ -118,7 +118,7 @@ impl Shared {
 
     /// Applies `change`, and wakes the polling task if [`disk_space`](Self::disk_space) changes.
     fn change_disk_space(&self, change: impl FnOnce(&mut Progress)) {
-        self.change(|progress| {
+        self.update_progress(|progress| {
             let before = progress.disk_space();
             change(progress);
             progress.disk_space() != before
@@ -126,7 +126,7 @@ impl Shared {
     }
 
     /// Applies `change`, and wakes the polling task if `change` returns `true`.
-    fn change(&self, change: impl FnOnce(&mut Progress) -> bool) {
+    fn update_progress(&self, change: impl FnOnce(&mut Progress) -> bool) {
         let mut progress = lock(&self.progress);
         let waker = if change(&mut progress) { progress.waker.take() } else { None };
         drop(progress);
@@ -145,7 +145,7 @@ impl Shared {
 
     /// Wakes the polling task. In inline mode that task does the writing.
     pub(crate) fn wake(&self) {
-        self.change(|_| true);
+        self.update_progress(|_| true);
     }
 
     /// Returns whether all batches up to `seq` are durable. Consumes a failure like [`take_failure`](Progress::take_failure).

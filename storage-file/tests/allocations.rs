@@ -41,8 +41,8 @@ fn write(log: &mut FileLog, seq: &mut u64, batches: Vec<Batch>) -> Stats {
 #[test]
 fn append_allocates_per_batch_not_per_entry() {
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(folder.path(), FileLogConfig::default()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let (mut log, _) = open_at(directory.path(), FileLogConfig::default()).unwrap();
     let (mut seq, mut first) = (0, 1);
     // Warm up, so that reusable buffers are already allocated.
     for (count, entries) in [(20, 256), (200, 1)] {
@@ -52,20 +52,20 @@ fn append_allocates_per_batch_not_per_entry() {
     // Each batch may allocate a few times (queue, wake-up, index), regardless of its number of entries.
     for (count, entries) in [(40, 1024), (40, 256), (1000, 1)] {
         let batches = batches(first, count, entries);
-        let made = write(&mut log, &mut seq, batches);
+        let stats = write(&mut log, &mut seq, batches);
         first += count * entries;
-        println!("{count} batches of {entries}: {made:?}");
+        println!("{count} batches of {entries}: {stats:?}");
         let index = count * entries / 250;
-        let most = (4 * count + index) as usize;
+        let allocations_max = (4 * count + index) as usize;
         assert!(
-            made.allocations + made.reallocations < most,
-            "batches of {entries}: {made:?}, at most {most}"
+            stats.allocations + stats.reallocations < allocations_max,
+            "batches of {entries}: {stats:?}, at most {allocations_max}"
         );
     }
 }
 
 /// Opens the log, and returns the heap bytes that the open log retains.
-fn kept_by(path: &Path) -> usize {
+fn retained_heap_bytes(path: &Path) -> usize {
     let region = Region::new(ALLOCATOR);
     // Inline mode: the working memory of a background thread would count as retained.
     let config = FileLogConfig::default().inline(true);
@@ -78,22 +78,22 @@ fn kept_by(path: &Path) -> usize {
 fn index_of_10_million_small_entries_fits_32_mib() {
     const ENTRIES: u64 = 100_000;
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = tempfile::tempdir().unwrap();
-    let mut kept = Vec::new();
+    let directory = tempfile::tempdir().unwrap();
+    let mut retained = Vec::new();
     for part in 0..3 {
-        let (mut log, _) = open_at(folder.path(), FileLogConfig::default()).unwrap();
+        let (mut log, _) = open_at(directory.path(), FileLogConfig::default()).unwrap();
         for first in (part * ENTRIES + 1..=(part + 1) * ENTRIES).step_by(500) {
             let batch = put((first..first + 500).map(|index| entry(index, 1, 16)));
             log.submit(WriteSeq(first), batch).unwrap();
         }
         drop(log);
-        kept.push(kept_by(folder.path()));
+        retained.push(retained_heap_bytes(directory.path()));
     }
-    println!("{kept:?} bytes for 1, 2 and 3 times {ENTRIES} entries");
+    println!("{retained:?} bytes for 1, 2 and 3 times {ENTRIES} entries");
     // Fixed costs such as buffers are in all 3 measurements, so extrapolate from the growth.
-    let per_part = (kept[2] - kept[0]) / 2;
-    assert!(per_part > 0, "{kept:?}: the index did not grow, so the measurement is wrong");
+    let per_part = (retained[2] - retained[0]) / 2;
+    assert!(per_part > 0, "{retained:?}: the index did not grow, so the measurement is wrong");
     let parts_of_ten_million = 10_000_000 / ENTRIES as usize;
-    let all = kept[0] + (parts_of_ten_million - 1) * per_part;
+    let all = retained[0] + (parts_of_ten_million - 1) * per_part;
     assert!(all < 32 << 20, "{all} bytes for ten million");
 }

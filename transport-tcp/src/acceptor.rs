@@ -22,33 +22,33 @@ use crate::reader::Reader;
 use crate::registry::Registry;
 
 /// The first bytes of a TLS connection.
-const TLS: [u8; 2] = [0x16, 0x03];
+const TLS_PREFIX: [u8; 2] = [0x16, 0x03];
 /// Backoff after a failed accept, for example because the process has no file descriptor left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An inbound connection whose handshake succeeded.
-type Caller = (Socket, Handshake, Arc<PeerProcess>);
+type InboundConnection = (Socket, Handshake, Arc<PeerProcess>);
 
 /// Accepts connections and owns their tasks. Dropping the acceptor aborts these tasks.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     listener: TcpListener,
     registry: Arc<Registry>,
-    handshakes: JoinSet<Option<Caller>>,
+    handshakes: JoinSet<Option<InboundConnection>>,
     /// The handshakes in progress, oldest first.
     pending: VecDeque<AbortHandle>,
     readers: JoinSet<()>,
     /// The reader of each peer and purpose.
     current: HashMap<(NodeId, Purpose), AbortHandle>,
     /// Receives the IDs of removed peers, whose connections must be closed.
-    forgotten: UnboundedReceiver<NodeId>,
+    removed_peers: UnboundedReceiver<NodeId>,
 }
 
 impl Acceptor {
     pub(crate) fn new(
         listener: TcpListener,
         registry: Arc<Registry>,
-        forgotten: UnboundedReceiver<NodeId>,
+        removed_peers: UnboundedReceiver<NodeId>,
     ) -> Self {
         Self {
             listener,
@@ -57,7 +57,7 @@ impl Acceptor {
             pending: VecDeque::new(),
             readers: JoinSet::new(),
             current: HashMap::new(),
-            forgotten,
+            removed_peers,
         }
     }
 
@@ -68,17 +68,17 @@ impl Acceptor {
                 accepted = self.listener.accept() => match accepted {
                     Ok((stream, address)) => self.spawn_handshake(stream, address),
                     Err(error) => {
-                        self.registry.listener_problem("accept", &format_args!("cannot accept a connection: {error}"));
+                        self.registry.log_listener_error("accept", &format_args!("cannot accept a connection: {error}"));
                         sleep(ACCEPT_BACKOFF).await;
                     }
                 },
                 Some(finished) = self.handshakes.join_next() => {
-                    if let Ok(Some(caller)) = finished {
-                        self.start_reading(caller);
+                    if let Ok(Some(connection)) = finished {
+                        self.start_reading(connection);
                     }
                 }
                 Some(_) = self.readers.join_next() => {}
-                Some(peer) = self.forgotten.recv() => self.abort_readers(peer),
+                Some(peer) = self.removed_peers.recv() => self.abort_readers(peer),
             }
         }
     }
@@ -92,7 +92,7 @@ impl Acceptor {
         {
             oldest.abort();
             let reason = "too many connections without a handshake: the oldest is dropped each time";
-            self.registry.listener_problem("handshakes", &reason);
+            self.registry.log_listener_error("handshakes", &reason);
         }
         let registry = Arc::clone(&self.registry);
         let handshake = async move {
@@ -105,7 +105,7 @@ impl Acceptor {
     }
 
     /// Spawns the reader of a connection, and aborts the peer's previous reader for the same purpose.
-    fn start_reading(&mut self, (socket, handshake, process): Caller) {
+    fn start_reading(&mut self, (socket, handshake, process): InboundConnection) {
         let key = (handshake.peer, handshake.purpose);
         if !self.registry.knows(handshake.peer) {
             return; // the peer was removed during the handshake
@@ -120,11 +120,11 @@ impl Acceptor {
     /// Aborts all readers of `peer`.
     fn abort_readers(&mut self, peer: NodeId) {
         self.current.retain(|(from, _), reader| {
-            let stays = *from != peer;
-            if !stays {
+            let is_other_peer = *from != peer;
+            if !is_other_peer {
                 reader.abort();
             }
-            stays
+            is_other_peer
         });
     }
 }
@@ -134,15 +134,15 @@ async fn accept_handshake(
     stream: TcpStream,
     source: SocketAddr,
     registry: &Registry,
-) -> Result<Caller, CloseReason> {
+) -> Result<InboundConnection, CloseReason> {
     stream.set_nodelay(true)?;
     let wait_max = registry.config.handshake_wait_max;
-    let answer = async {
-        let mut socket = registry.security.answer(stream).await?;
-        let (handshake, process) = Handshake::answer(&mut socket, source, registry).await?;
+    let handshake = async {
+        let mut socket = registry.security.accept(stream).await?;
+        let (handshake, process) = Handshake::accept(&mut socket, source, registry).await?;
         Ok((socket, handshake, process))
     };
-    timeout(wait_max, answer).await.unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
+    timeout(wait_max, handshake).await.unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
 }
 
 /// Logs why an incoming connection was refused.
@@ -151,17 +151,19 @@ fn log_refusal(registry: &Registry, address: SocketAddr, close_reason: &CloseRea
     match close_reason {
         CloseReason::Refused(_) => {} // logged already
         CloseReason::Closed => debug!(%address, "an incoming connection was closed before its handshake"),
-        CloseReason::Frame(FrameError::Magic { first: TLS }) => {
+        CloseReason::Frame(FrameError::Magic { first: TLS_PREFIX }) => {
             let reason = format!(
                 "a connection from {address} uses TLS, and node {me} was given none; use TLS on all nodes or on none"
             );
-            registry.caller_refused(address, "encryption", reason);
+            registry.report_unidentified_refusal(address, "encryption", reason);
         }
         #[cfg(feature = "tls")]
         CloseReason::Tls { error } => match crate::tls::failure_message(error, me, address) {
-            Some(failure_message) => registry.caller_refused(address, "certificate", failure_message),
-            None => registry.dropped(address, close_reason.name(), close_reason),
+            Some(failure_message) => {
+                registry.report_unidentified_refusal(address, "certificate", failure_message);
+            }
+            None => registry.log_dropped_connection(address, close_reason.name(), close_reason),
         },
-        close_reason => registry.dropped(address, close_reason.name(), close_reason),
+        close_reason => registry.log_dropped_connection(address, close_reason.name(), close_reason),
     }
 }

@@ -21,10 +21,10 @@ impl Backoff {
     }
 
     /// Returns the next delay, and doubles the bound.
-    pub(crate) fn wait(&mut self) -> Duration {
-        let wait = self.bound.mul_f64(self.draw());
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        let delay = self.bound.mul_f64(self.random_fraction());
         self.bound = self.bound.saturating_mul(2).min(self.max);
-        wait
+        delay
     }
 
     /// Resets the bound to the minimum, after a success.
@@ -33,7 +33,7 @@ impl Backoff {
     }
 
     /// Returns a uniform random number from 0 to 1.
-    fn draw(&mut self) -> f64 {
+    fn random_fraction(&mut self) -> f64 {
         f64::from(self.prng.roll() as u32) / f64::from(u32::MAX)
     }
 }

@@ -25,22 +25,22 @@ const SLICES_MAX: usize = 64;
 pub(crate) struct Batch {
     encoder: FrameEncoder,
     pieces: VecDeque<Bytes>,
-    small: BytesMut,
+    shared_buffer: BytesMut,
 }
 
 impl Batch {
     pub(crate) fn new(encoder: FrameEncoder) -> Self {
-        Self { encoder, pieces: VecDeque::new(), small: BytesMut::new() }
+        Self { encoder, pieces: VecDeque::new(), shared_buffer: BytesMut::new() }
     }
 
     /// Encodes and appends a frame.
     pub(crate) fn push(&mut self, kind: Kind, lane: Lane, frame: &Frame) {
-        let header = self.encoder.seal(kind, lane, frame);
-        self.small.reserve(HEADER_BYTES);
-        self.small.extend_from_slice(&header);
+        let header = self.encoder.next_header(kind, lane, frame);
+        self.shared_buffer.reserve(HEADER_BYTES);
+        self.shared_buffer.extend_from_slice(&header);
         for part in [&frame.head, &frame.body] {
             if part.len() <= COPY_BYTES_MAX {
-                self.small.extend_from_slice(part);
+                self.shared_buffer.extend_from_slice(part);
             } else {
                 self.flush_shared();
                 self.pieces.push_back(part.clone());
@@ -50,8 +50,8 @@ impl Batch {
 
     /// Moves the contents of the shared buffer to the write queue, which keeps the frames in order.
     fn flush_shared(&mut self) {
-        if !self.small.is_empty() {
-            self.pieces.push_back(self.small.split().freeze());
+        if !self.shared_buffer.is_empty() {
+            self.pieces.push_back(self.shared_buffer.split().freeze());
         }
     }
 

@@ -80,8 +80,8 @@ impl Decoder {
             return Bytes::copy_from_slice(&payload);
         }
         // The payload takes over this buffer; the bytes after the payload move to a new buffer.
-        let behind = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(self.read_bytes));
-        self.bytes.extend_from_slice(&behind);
+        let following = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(self.read_bytes));
+        self.bytes.extend_from_slice(&following);
         payload.freeze()
     }
 
@@ -140,12 +140,12 @@ impl Decoder {
 
     /// Reserves capacity for the remainder of the current payload, or else for a read of useful size.
     fn reserve(&mut self) {
-        let spare = self.bytes.capacity() - self.bytes.len();
-        let (missing, worthwhile) = match &self.header {
+        let free_bytes = self.bytes.capacity() - self.bytes.len();
+        let (missing, read_bytes_min) = match &self.header {
             Some(header) => ((header.payload_len() as usize).saturating_sub(self.bytes.len()), 1),
             None => (HEADER_BYTES, self.read_bytes / 8),
         };
-        if spare >= missing.max(worthwhile) {
+        if free_bytes >= missing.max(read_bytes_min) {
             return;
         }
         // Allocate as little as possible, because a payload may keep the buffer. The space of consumed payloads is reused.

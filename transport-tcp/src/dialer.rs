@@ -28,7 +28,7 @@ use crate::peer_addresses::{PeerAddresses, Sources};
 use crate::rate_limit::RateLimit;
 use crate::registry::Registry;
 use crate::resolver::Resolver;
-use crate::security::explain;
+use crate::security::refusal_from_tls_alert;
 
 /// Maintains an outbound connection to a peer: connects, runs the handshake, writes frames, and reconnects with backoff.
 #[derive(Debug)]
@@ -58,27 +58,27 @@ impl Dialer {
         let config = &self.registry.config;
         let mut backoff =
             Backoff::new(config.reconnect_wait_min, config.reconnect_wait_max, self.jitter_seed());
-        let mut moves = self.addresses.watch();
-        let mut starts = self.registry.watch_incarnations(self.peer);
+        let mut address_changes = self.addresses.watch();
+        let mut peer_starts = self.registry.watch_incarnations(self.peer);
         let mut address_timeout = ADDRESS_TIMEOUT_MIN;
         loop {
-            starts.mark_unchanged();
-            let sources = moves.borrow_and_update().clone();
+            peer_starts.mark_unchanged();
+            let sources = address_changes.borrow_and_update().clone();
             tokio::select! {
-                lasted = self.attempt(&sources, address_timeout) => {
-                    address_timeout = if lasted.is_zero() { address_timeout.saturating_mul(2) } else { ADDRESS_TIMEOUT_MIN };
+                lifetime = self.attempt(&sources, address_timeout) => {
+                    address_timeout = if lifetime.is_zero() { address_timeout.saturating_mul(2) } else { ADDRESS_TIMEOUT_MIN };
                     // A connection that breaks at once does not count as a success.
-                    if lasted > config.reconnect_wait_max {
+                    if lifetime > config.reconnect_wait_max {
                         backoff.reset();
                     }
                     tokio::select! {
-                        () = sleep(backoff.wait()) => continue,
-                        Ok(()) = moves.changed() => {}
+                        () = sleep(backoff.next_delay()) => continue,
+                        Ok(()) = address_changes.changed() => {}
                         // The peer has just started and can do little until this node connects, so skip the backoff.
-                        Ok(()) = starts.changed() => {}
+                        Ok(()) = peer_starts.changed() => {}
                     }
                 }
-                Ok(()) = moves.changed() => self.down(&CloseReason::Moved),
+                Ok(()) = address_changes.changed() => self.on_disconnected(&CloseReason::Moved),
             }
             backoff.reset();
         }
@@ -87,9 +87,9 @@ impl Dialer {
     /// Connects, and uses the connection until it ends. Returns the connection's lifetime; zero if connecting failed.
     async fn attempt(&self, sources: &Sources, address_timeout: Duration) -> Duration {
         if self.purpose == Purpose::Bulk {
-            self.outbox.filled().await; // dialled only when there are frames to send
+            self.outbox.wait_until_nonempty().await; // dialled only when there are frames to send
         }
-        match self.find(sources, address_timeout).await {
+        match self.dial_candidates(sources, address_timeout).await {
             Ok((address, socket, handshake)) => {
                 let (process, pongs) = DialledProcess::new(
                     handshake.incarnation,
@@ -100,14 +100,14 @@ impl Dialer {
                 if self.purpose == Purpose::Consensus {
                     self.registry.set_dialled(self.peer, Arc::clone(&process));
                 }
-                self.up(&handshake);
+                self.on_connected(&handshake);
                 let since = Instant::now();
                 let close_reason = self.serve(socket, handshake, &process, pongs).await;
-                self.down(&close_reason);
+                self.on_disconnected(&close_reason);
                 since.elapsed()
             }
             Err(close_reason) => {
-                self.down(&close_reason);
+                self.on_disconnected(&close_reason);
                 Duration::ZERO
             }
         }
@@ -122,16 +122,20 @@ impl Dialer {
     }
 
     /// Dials the peer's addresses in order until a handshake with the peer succeeds.
-    async fn find(&self, sources: &Sources, address_timeout: Duration) -> Result<Dialled, CloseReason> {
+    async fn dial_candidates(
+        &self,
+        sources: &Sources,
+        address_timeout: Duration,
+    ) -> Result<Dialled, CloseReason> {
         let deadline = Instant::now() + self.registry.config.dial_wait_max;
         let candidates = self.addresses.candidates(sources);
         let mut close_reason = CloseReason::NoAddress { address: String::new() };
         for (tried, address) in candidates.iter().enumerate() {
-            let left = (candidates.len() - tried) as u32;
-            let share = deadline.saturating_duration_since(Instant::now()) / left;
-            match self.dial(address, address_timeout, Instant::now() + share).await {
+            let untried_count = (candidates.len() - tried) as u32;
+            let time_share = deadline.saturating_duration_since(Instant::now()) / untried_count;
+            match self.dial(address, address_timeout, Instant::now() + time_share).await {
                 Ok(found) if self.purpose == Purpose::Consensus => {
-                    return Ok(self.confirm(found, &candidates[..tried]).await);
+                    return Ok(self.redial_earlier_candidates(found, &candidates[..tried]).await);
                 }
                 Ok(found) => return Ok(found),
                 Err(error) => close_reason = close_reason.or(error),
@@ -142,16 +146,16 @@ impl Dialer {
 
     /// Redials the addresses that failed before `found` succeeded, because the peer may merely have been restarting. Only if they fail
     /// again does the peer count as moved, which is then reported to all members.
-    async fn confirm(&self, mut found: Dialled, before: &[Arc<str>]) -> Dialled {
+    async fn redial_earlier_candidates(&self, mut found: Dialled, before: &[Arc<str>]) -> Dialled {
         for address in before {
-            if let Ok(there) =
+            if let Ok(redialled) =
                 self.dial(address, ADDRESS_TIMEOUT_MIN, Instant::now() + ADDRESS_TIMEOUT_MIN).await
             {
-                found = there;
+                found = redialled;
                 break;
             }
         }
-        self.addresses.answered_at(&found.0);
+        self.addresses.record_working_address(&found.0);
         found
     }
 
@@ -163,16 +167,16 @@ impl Dialer {
         address_timeout: Duration,
         deadline: Instant,
     ) -> Result<Dialled, CloseReason> {
-        let late = || CloseReason::HandshakeTimeout { wait_max: self.registry.config.dial_wait_max };
-        let resolved = timeout_at(deadline, self.resolver.resolve(name)).await.map_err(|_| late())?;
+        let timed_out = || CloseReason::HandshakeTimeout { wait_max: self.registry.config.dial_wait_max };
+        let resolved = timeout_at(deadline, self.resolver.resolve(name)).await.map_err(|_| timed_out())?;
         let address = || name.to_string();
         let addresses = resolved.map_err(|source| CloseReason::Unresolved { address: address(), source })?;
         let mut close_reason = CloseReason::NoAddress { address: address() };
         for (tried, address) in addresses.iter().enumerate() {
-            let left = (addresses.len() - tried) as u32;
-            let share = deadline.saturating_duration_since(Instant::now()) / left;
-            let wait_max = if addresses.len() == 1 { share } else { share.min(address_timeout) };
-            match timeout(wait_max, self.call(name, *address))
+            let untried_count = (addresses.len() - tried) as u32;
+            let time_share = deadline.saturating_duration_since(Instant::now()) / untried_count;
+            let wait_max = if addresses.len() == 1 { time_share } else { time_share.min(address_timeout) };
+            match timeout(wait_max, self.connect_and_handshake(name, *address))
                 .await
                 .unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
             {
@@ -184,27 +188,31 @@ impl Dialer {
     }
 
     /// Connects to a resolved address, and runs the TLS and protocol handshakes.
-    async fn call(&self, name: &str, address: SocketAddr) -> Result<(Socket, Handshake), CloseReason> {
+    async fn connect_and_handshake(
+        &self,
+        name: &str,
+        address: SocketAddr,
+    ) -> Result<(Socket, Handshake), CloseReason> {
         let stream = connect(address).await?;
         let (security, identity) = (&self.registry.security, &self.registry.identity);
-        let mut socket = security.call(stream, identity, self.peer, name).await?;
+        let mut socket = security.connect(stream, identity, self.peer, name).await?;
         let refused = self.secret_refused.load(Ordering::Relaxed);
         let key = security.secret.as_ref().map(|secret| secret.key(refused));
-        let handshake = Handshake::call(&mut socket, &self.registry, self.peer, self.purpose, key).await;
+        let handshake = Handshake::connect(&mut socket, &self.registry, self.peer, self.purpose, key).await;
         match handshake {
             Ok(handshake) => Ok((socket, handshake)),
             Err(close_reason) => {
                 if close_reason.may_be_a_wrong_secret() {
                     self.secret_refused.store(!refused, Ordering::Relaxed);
                 }
-                Err(explain(close_reason, identity.node, self.peer))
+                Err(refusal_from_tls_alert(close_reason, identity.node, self.peer))
             }
         }
     }
 
     /// Opens the outbox, and reports a new consensus connection to the node.
-    fn up(&self, handshake: &Handshake) {
-        self.registry.accepted(self.peer);
+    fn on_connected(&self, handshake: &Handshake) {
+        self.registry.clear_refusal(self.peer);
         self.outbox.open(handshake.agreement.frame_bytes_max);
         if self.purpose == Purpose::Consensus {
             let (peer, address) = (self.peer, self.addresses.address());
@@ -213,18 +221,18 @@ impl Dialer {
             } else {
                 info!(%peer, %address, "connected");
             }
-            self.registry.inbox.notice(TransportEvent::Connected(peer));
+            self.registry.inbox.push_event(TransportEvent::Connected(peer));
         }
     }
 
     /// Drops the queued frames, and reports a failed or lost connection.
-    fn down(&self, close_reason: &CloseReason) {
+    fn on_disconnected(&self, close_reason: &CloseReason) {
         let peer = self.peer;
         match close_reason {
             CloseReason::Refused(refusal) => {
-                self.registry.refused(peer, refusal.code(), &refusal.to_string());
+                self.registry.record_refusal(peer, refusal.code(), &refusal.to_string());
             }
-            CloseReason::RefusedByPeer { code, reason } => self.registry.refused(peer, *code, reason),
+            CloseReason::RefusedByPeer { code, reason } => self.registry.record_refusal(peer, *code, reason),
             _ => {}
         }
         let address = self.addresses.all();
@@ -235,7 +243,7 @@ impl Dialer {
         }
         if self.outbox.close() {
             info!(%peer, address, reason = %close_reason, "unreachable");
-            self.registry.inbox.notice(TransportEvent::Unreachable(peer));
+            self.registry.inbox.push_event(TransportEvent::Unreachable(peer));
         } else {
             debug!(%peer, address, reason = %close_reason, "still unreachable");
         }
@@ -308,7 +316,7 @@ impl Dialer {
         tokio::select! {
             close_reason = write => close_reason,
             close_reason = read_pongs(&mut decoder, &mut incoming, &idle, &pongs) => close_reason,
-            () = idle.exceeds(idle_timeout, || self.outbox.request_ping()) => CloseReason::IdleTimeout { idle_timeout },
+            () = idle.wait_for_timeout(idle_timeout, || self.outbox.request_ping()) => CloseReason::IdleTimeout { idle_timeout },
         }
     }
 }

@@ -197,7 +197,7 @@ impl FrameEncoder {
     }
 
     /// Returns the header of the next frame, and advances the sequence number. The caller has checked that the lengths are below 2^32.
-    pub(crate) fn seal(&mut self, kind: Kind, lane: Lane, frame: &Frame) -> [u8; HEADER_BYTES] {
+    pub(crate) fn next_header(&mut self, kind: Kind, lane: Lane, frame: &Frame) -> [u8; HEADER_BYTES] {
         let sequence = self.sequence;
         self.sequence = sequence.wrapping_add(1);
         Header {
@@ -217,7 +217,7 @@ impl FrameEncoder {
     /// Encodes a complete frame without a body, such as a hello, a refusal or a pong.
     pub(crate) fn encode_frame(&mut self, kind: Kind, head: Bytes) -> Vec<u8> {
         let frame = Frame { head, body: Bytes::new() };
-        let mut bytes = self.seal(kind, Lane::Control, &frame).to_vec();
+        let mut bytes = self.next_header(kind, Lane::Control, &frame).to_vec();
         bytes.extend_from_slice(&frame.head);
         bytes
     }

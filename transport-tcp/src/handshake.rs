@@ -32,23 +32,23 @@ pub(crate) struct Handshake {
 
 impl Handshake {
     /// Runs the dialling side of the handshake. `key` proves the shared secret, if a secret is configured.
-    pub(crate) async fn call(
+    pub(crate) async fn connect(
         socket: &mut Socket,
         registry: &Registry,
         peer: NodeId,
         purpose: Purpose,
         key: Option<&Key>,
     ) -> Result<Self, CloseReason> {
-        let mine = registry.hello(peer, purpose)?;
+        let local_hello = registry.hello(peer, purpose)?;
         let mut peer_io = HandshakeIo::new(socket);
-        let sent: Bytes = mine.encode().into();
+        let sent: Bytes = local_hello.encode().into();
         peer_io.send(Kind::Hello, sent.clone()).await?;
         let received = peer_io.receive(Kind::Hello).await?;
-        let theirs = Hello::decode(&received)?;
-        if theirs.from != mine.to || theirs.purpose != mine.purpose {
+        let peer_hello = Hello::decode(&received)?;
+        if peer_hello.from != local_hello.to || peer_hello.purpose != local_hello.purpose {
             return Err(FrameError::Malformed { what: "answer" }.into());
         }
-        let agreement = theirs.agree(&mine)?;
+        let agreement = peer_hello.agree(&local_hello)?;
         if agreement.proofs
             && let Some(key) = key
         {
@@ -56,56 +56,56 @@ impl Handshake {
             peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
             let proof = peer_io.receive(Kind::Proof).await?;
             if !key.is_proof(&proof, Side::Called, &sent, &received) {
-                return Err(Refusal::WrongSecret { me: mine.from, peer }.into());
+                return Err(Refusal::WrongSecret { me: local_hello.from, peer }.into());
             }
         }
-        Ok(peer_io.agreed(&theirs, agreement))
+        Ok(peer_io.finish(&peer_hello, agreement))
     }
 
     /// Runs the accepting side of the handshake, and also returns the peer's process. A refusal is sent to the peer and reported to the node.
-    pub(crate) async fn answer(
+    pub(crate) async fn accept(
         socket: &mut Socket,
         source: SocketAddr,
         registry: &Registry,
     ) -> Result<(Self, Arc<PeerProcess>), CloseReason> {
         let mut peer_io = HandshakeIo::new(socket);
         let received = peer_io.receive(Kind::Hello).await?;
-        let theirs = Hello::decode(&received)?;
-        match Self::answer_hello(&mut peer_io, registry, &received, &theirs, source).await {
+        let peer_hello = Hello::decode(&received)?;
+        match Self::accept_hello(&mut peer_io, registry, &received, &peer_hello, source).await {
             Err(CloseReason::Refused(refusal)) => {
                 let (code, reason) = (refusal.code(), refusal.to_string());
                 // Refusing a clone must not change the status of the connection to the original.
                 if matches!(refusal, Refusal::ClonedDisk { .. }) {
-                    registry.report_refusal(theirs.from, code, &reason);
+                    registry.report_refusal(peer_hello.from, code, &reason);
                 } else {
-                    registry.refused(theirs.from, code, &reason);
+                    registry.record_refusal(peer_hello.from, code, &reason);
                 }
                 peer_io.send(Kind::Refusal, refusal.encode().into()).await?;
                 peer_io.socket.shutdown().await?;
                 Err(refusal.into())
             }
             Err(close_reason) => Err(close_reason),
-            Ok((agreement, process)) => Ok((peer_io.agreed(&theirs, agreement), process)),
+            Ok((agreement, process)) => Ok((peer_io.finish(&peer_hello, agreement), process)),
         }
     }
 
     /// Checks the peer's hello, responds with this node's hello, and exchanges proofs if a secret is configured.
-    async fn answer_hello(
+    async fn accept_hello(
         peer_io: &mut HandshakeIo<'_>,
         registry: &Registry,
         received: &Bytes,
-        theirs: &Hello,
+        peer_hello: &Hello,
         source: SocketAddr,
     ) -> Result<(Agreement, Arc<PeerProcess>), CloseReason> {
-        let (me, peer) = (registry.identity.node, theirs.from);
+        let (me, peer) = (registry.identity.node, peer_hello.from);
         registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
-        let mine = registry.hello(peer, theirs.purpose)?;
-        let agreement = registry.admit(theirs, &mine)?;
-        let sent: Bytes = mine.encode().into();
+        let local_hello = registry.hello(peer, peer_hello.purpose)?;
+        let agreement = registry.admit(peer_hello, &local_hello)?;
+        let sent: Bytes = local_hello.encode().into();
         let secret = registry.security.secret.as_ref().filter(|_| agreement.proofs);
         // A caller that must prove the secret is admitted only after its proof.
         let Some(secret) = secret else {
-            let process = registry.admit_process(theirs, source).await?;
+            let process = registry.admit_process(peer_hello, source).await?;
             peer_io.send(Kind::Hello, sent).await?;
             return Ok((agreement, process));
         };
@@ -114,7 +114,7 @@ impl Handshake {
         let Some(key) = secret.proven(&proof, received, &sent) else {
             return Err(Refusal::WrongSecret { me, peer }.into());
         };
-        let process = registry.admit_process(theirs, source).await?;
+        let process = registry.admit_process(peer_hello, source).await?;
         let proof = key.proof(Side::Called, received, &sent);
         peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
         Ok((agreement, process))
@@ -162,15 +162,15 @@ impl<'a> HandshakeIo<'a> {
     }
 
     /// Finishes the handshake: switches encoder and decoder to the negotiated parameters.
-    fn agreed(self, theirs: &Hello, agreement: Agreement) -> Handshake {
+    fn finish(self, peer_hello: &Hello, agreement: Agreement) -> Handshake {
         let Self { mut encoder, mut decoder, .. } = self;
         encoder.agree(agreement.version);
         decoder.agree(agreement.version, agreement.frame_bytes_max);
         Handshake {
-            peer: theirs.from,
-            incarnation: theirs.incarnation,
-            store: theirs.store,
-            purpose: theirs.purpose,
+            peer: peer_hello.from,
+            incarnation: peer_hello.incarnation,
+            store: peer_hello.store,
+            purpose: peer_hello.purpose,
             agreement,
             encoder,
             decoder,

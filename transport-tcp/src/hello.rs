@@ -154,8 +154,8 @@ impl Hello {
         let to = NodeId(bytes.get_u64_le());
         let store = StoreId(bytes.get_u128_le());
         let incarnation = Incarnation(bytes.get_u64_le());
-        let cluster = name(&mut bytes).and_then(ClusterName::new).ok_or_else(malformed)?;
-        let engine = name(&mut bytes).ok_or_else(malformed)?;
+        let cluster = decode_name(&mut bytes).and_then(ClusterName::new).ok_or_else(malformed)?;
+        let engine = decode_name(&mut bytes).ok_or_else(malformed)?;
         if engine.is_empty() || engine.len() > ENGINE_BYTES_MAX {
             return Err(malformed());
         }
@@ -182,20 +182,20 @@ impl Hello {
         })
     }
 
-    /// Negotiates the connection parameters from the peer's hello (`self`) and `mine`, or refuses. Both sides reach the same result.
-    pub(crate) fn agree(&self, mine: &Self) -> Result<Agreement, Refusal> {
-        let (me, peer) = (mine.from, self.from);
-        let version = *self.versions.end().min(mine.versions.end());
-        if !self.versions.contains(&version) || !mine.versions.contains(&version) {
-            let (theirs, ours) = (self.versions.clone(), mine.versions.clone());
+    /// Negotiates the connection parameters from the peer's hello (`self`) and `local_hello`, or refuses. Both sides reach the same result.
+    pub(crate) fn agree(&self, local_hello: &Self) -> Result<Agreement, Refusal> {
+        let (me, peer) = (local_hello.from, self.from);
+        let version = *self.versions.end().min(local_hello.versions.end());
+        if !self.versions.contains(&version) || !local_hello.versions.contains(&version) {
+            let (theirs, ours) = (self.versions.clone(), local_hello.versions.clone());
             return Err(Refusal::Version { me, ours, peer, theirs });
         }
-        if self.cluster != mine.cluster {
-            let (theirs, ours) = (self.cluster.clone(), mine.cluster.clone());
+        if self.cluster != local_hello.cluster {
+            let (theirs, ours) = (self.cluster.clone(), local_hello.cluster.clone());
             return Err(Refusal::Cluster { me, ours, peer, theirs });
         }
-        if self.engine != mine.engine {
-            let (theirs, ours) = (self.engine.clone(), mine.engine.clone());
+        if self.engine != local_hello.engine {
+            let (theirs, ours) = (self.engine.clone(), local_hello.engine.clone());
             return Err(Refusal::Engine { me, ours, peer, theirs });
         }
         if peer == me {
@@ -204,13 +204,13 @@ impl Hello {
         if self.to != me {
             return Err(Refusal::Address { peer, wanted: self.to, me });
         }
-        if self.store == mine.store && self.store != StoreId::default() {
+        if self.store == local_hello.store && self.store != StoreId::default() {
             return Err(Refusal::SameStore { me, peer });
         }
-        self.check_demands_of(mine)?;
-        mine.check_demands_of(self)?;
-        let frame_bytes_max = self.frame_bytes_max.min(mine.frame_bytes_max) as usize;
-        let proofs = (self.demands | mine.demands) & feature::SECRET != 0;
+        self.check_demands_of(local_hello)?;
+        local_hello.check_demands_of(self)?;
+        let frame_bytes_max = self.frame_bytes_max.min(local_hello.frame_bytes_max) as usize;
+        let proofs = (self.demands | local_hello.demands) & feature::SECRET != 0;
         Ok(Agreement { version, frame_bytes_max, proofs })
     }
 
@@ -227,7 +227,7 @@ impl Hello {
 }
 
 /// Reads a UTF-8 string with a 1-byte length prefix.
-fn name<'a>(bytes: &mut &'a [u8]) -> Option<&'a str> {
+fn decode_name<'a>(bytes: &mut &'a [u8]) -> Option<&'a str> {
     let (&len, rest) = bytes.split_first()?;
     let (name, rest) = rest.split_at_checked(len.into())?;
     *bytes = rest;

@@ -21,7 +21,7 @@ impl IdleTimer {
     }
 
     /// Returns once there was no activity for 1 to 1.25 times `idle_timeout`. Calls `step` every quarter of `idle_timeout`.
-    pub(crate) async fn exceeds(&self, idle_timeout: Duration, mut step: impl FnMut()) {
+    pub(crate) async fn wait_for_timeout(&self, idle_timeout: Duration, mut step: impl FnMut()) {
         let mut ticks = interval(idle_timeout / STEPS);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await; // the first tick is immediate

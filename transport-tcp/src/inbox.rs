@@ -35,7 +35,7 @@ struct State {
 /// A queued event, and for a frame the budget and the bytes that the frame is charged.
 #[derive(Debug)]
 pub(crate) struct Item {
-    arrival: TransportEvent,
+    event: TransportEvent,
     charge: Option<(Arc<Budget>, usize)>,
 }
 
@@ -45,14 +45,14 @@ impl Item {
         if let Some((budget, bytes)) = self.charge {
             budget.release(bytes);
         }
-        self.arrival
+        self.event
     }
 }
 
 impl Inbox {
     /// Queues an event that is not a frame.
-    pub(crate) fn notice(&self, arrival: TransportEvent) {
-        Self::add(self.state(), [Item { arrival, charge: None }]);
+    pub(crate) fn push_event(&self, event: TransportEvent) {
+        Self::add(self.state(), [Item { event, charge: None }]);
     }
 
     /// Returns the sender for a new connection, and revokes the previous connection of that peer and purpose.
@@ -66,7 +66,8 @@ impl Inbox {
         state.connections += 1;
         let connection = state.connections;
         state.current.insert((from, purpose), connection);
-        let new = || Arc::new(Budget { held: AtomicUsize::new(0), bytes_max, capacity: Notify::new() });
+        let new =
+            || Arc::new(Budget { queued_bytes: AtomicUsize::new(0), bytes_max, capacity: Notify::new() });
         let budget = Arc::clone(state.budgets.entry((from, purpose)).or_insert_with(new));
         drop(state);
         InboxSender { inbox: Arc::clone(self), from, purpose, connection, budget }
@@ -132,9 +133,9 @@ impl InboxSender {
         }
         let items = frames.drain(..).map(|frame| {
             let bytes = ITEM_COST_BYTES + frame.len();
-            self.budget.held.fetch_add(bytes, Ordering::Relaxed);
+            self.budget.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
             Item {
-                arrival: TransportEvent::Frame { from: self.from, frame },
+                event: TransportEvent::Frame { from: self.from, frame },
                 charge: Some((Arc::clone(&self.budget), bytes)),
             }
         });
@@ -143,10 +144,10 @@ impl InboxSender {
     }
 
     /// Waits until the budget has free capacity.
-    pub(crate) async fn capacity(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let capacity = self.budget.capacity.notified(); // registered before the check, so that no notification is lost
-            if !self.budget.is_spent(self.budget.held.load(Ordering::Acquire)) {
+            if !self.budget.is_exhausted(self.budget.queued_bytes.load(Ordering::Acquire)) {
                 return;
             }
             capacity.await;
@@ -167,19 +168,19 @@ impl Drop for InboxSender {
 /// The memory budget of a peer and purpose: counts the bytes that the node has not taken yet.
 #[derive(Debug)]
 struct Budget {
-    held: AtomicUsize,
+    queued_bytes: AtomicUsize,
     bytes_max: usize,
     capacity: Notify,
 }
 
 impl Budget {
-    fn is_spent(&self, held: usize) -> bool {
-        held >= self.bytes_max
+    fn is_exhausted(&self, queued_bytes: usize) -> bool {
+        queued_bytes >= self.bytes_max
     }
 
     fn release(&self, bytes: usize) {
-        let before = self.held.fetch_sub(bytes, Ordering::Release);
-        if self.is_spent(before) && !self.is_spent(before - bytes) {
+        let before = self.queued_bytes.fetch_sub(bytes, Ordering::Release);
+        if self.is_exhausted(before) && !self.is_exhausted(before - bytes) {
             self.capacity.notify_waiters(); // an older connection may be waiting too
         }
     }

@@ -26,9 +26,9 @@ pub(crate) struct Links {
     resolver: Arc<dyn Resolver>,
     by_peer: BTreeMap<NodeId, Link>,
     /// The addresses that this node was configured with.
-    given: Peers,
+    configured_peers: Peers,
     /// Notifies the acceptor of removed peers, whose connections must be closed.
-    forgotten: UnboundedSender<NodeId>,
+    removed_peers: UnboundedSender<NodeId>,
     tasks: JoinSet<()>,
 }
 
@@ -47,10 +47,10 @@ impl Links {
         runtime: Handle,
         resolver: Arc<dyn Resolver>,
         peers: &Peers,
-        forgotten: UnboundedSender<NodeId>,
+        removed_peers: UnboundedSender<NodeId>,
     ) -> Self {
-        let (by_peer, tasks, given) = (BTreeMap::new(), JoinSet::new(), peers.clone());
-        let mut links = Self { registry, runtime, resolver, by_peer, given, forgotten, tasks };
+        let (by_peer, tasks, configured_peers) = (BTreeMap::new(), JoinSet::new(), peers.clone());
+        let mut links = Self { registry, runtime, resolver, by_peer, configured_peers, removed_peers, tasks };
         peers.iter().for_each(|(peer, address)| links.add(peer, PeerAddresses::configured(address)));
         links
     }
@@ -64,7 +64,7 @@ impl Links {
     pub(crate) fn set_address(&mut self, peer: NodeId, address: &str) {
         match self.by_peer.get(&peer) {
             Some(link) => link.addresses.set(address),
-            None => self.add(peer, PeerAddresses::from_log(address, self.given.address(peer))),
+            None => self.add(peer, PeerAddresses::from_log(address, self.configured_peers.address(peer))),
         }
     }
 
@@ -103,8 +103,8 @@ impl Links {
     }
 
     /// Returns the addresses that this node was configured with.
-    pub(crate) const fn given(&self) -> &Peers {
-        &self.given
+    pub(crate) const fn configured_peers(&self) -> &Peers {
+        &self.configured_peers
     }
 
     /// Removes a peer and ends its connections in both directions.
@@ -114,7 +114,7 @@ impl Links {
         self.registry.remove(peer);
         self.registry.inbox.revoke(peer);
         // The acceptor lives as long as the links.
-        let _ = self.forgotten.send(peer);
+        let _ = self.removed_peers.send(peer);
     }
 
     pub(crate) fn set_store(&self, peer: NodeId, store: Option<StoreId>) {
@@ -134,7 +134,7 @@ impl Links {
         let connection = |(peer, link): (&NodeId, &Link)| PeerConnection {
             peer: *peer,
             address: link.addresses.address(),
-            reach: link.consensus.reach(),
+            reach: link.consensus.connection_state(),
             calls: self.registry.inbox.has_inbound(*peer),
             refusal: self.registry.refusal(*peer).or_else(|| link.addresses.problem().map(problem)),
         };

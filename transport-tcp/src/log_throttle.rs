@@ -23,7 +23,7 @@ struct Logged {
     last: Instant,
     wait: Duration,
     /// Number of repetitions suppressed since `last`.
-    withheld: u64,
+    suppressed: u64,
 }
 
 impl<K: Eq + Hash> LogThrottle<K> {
@@ -41,14 +41,14 @@ impl<K: Eq + Hash> LogThrottle<K> {
         if let Some(logged) = self.logged.get_mut(&subject) {
             let since = now.saturating_duration_since(logged.last);
             if since < logged.wait {
-                logged.withheld += 1;
+                logged.suppressed += 1;
                 return None;
             }
             let wait =
                 if since < WAIT_MAX + logged.wait { (logged.wait * 2).min(WAIT_MAX) } else { WAIT_MIN };
-            let withheld = logged.withheld;
-            *logged = Logged { last: now, wait, withheld: 0 };
-            return Some(withheld);
+            let suppressed = logged.suppressed;
+            *logged = Logged { last: now, wait, suppressed: 0 };
+            return Some(suppressed);
         }
         if self.logged.len() >= self.subjects_max {
             self.logged.retain(|_, logged| now.saturating_duration_since(logged.last) < WAIT_MAX);
@@ -56,7 +56,7 @@ impl<K: Eq + Hash> LogThrottle<K> {
         if self.logged.len() >= self.subjects_max {
             return None;
         }
-        self.logged.insert(subject, Logged { last: now, wait: WAIT_MIN, withheld: 0 });
+        self.logged.insert(subject, Logged { last: now, wait: WAIT_MIN, suppressed: 0 });
         Some(0)
     }
 }
@@ -71,8 +71,8 @@ mod tests {
         let begin = Instant::now();
         let logged: Vec<_> = (0..7_300)
             .filter_map(|second| {
-                let withheld = throttle.may_log_at("refused", begin + Duration::from_secs(second))?;
-                Some((second, withheld))
+                let suppressed = throttle.may_log_at("refused", begin + Duration::from_secs(second))?;
+                Some((second, suppressed))
             })
             .collect();
         let expected = [(0, 0), (60, 59), (180, 119), (420, 239), (900, 479), (1_860, 959), (3_780, 1_919)];

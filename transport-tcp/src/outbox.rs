@@ -29,10 +29,10 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct State {
     lanes: [Queue; LANES],
-    ping: bool,
+    is_ping_due: bool,
     /// The connection state. Frames are queued until the first attempt to connect has ended. While the peer is unreachable, frames are
     /// refused, because they would arrive stale.
-    reach: ConnectionState,
+    connection: ConnectionState,
     /// The largest frame that the peer accepts.
     frame_bytes_max: usize,
 }
@@ -45,7 +45,7 @@ struct Queue {
 
 impl State {
     fn is_empty(&self) -> bool {
-        !self.ping && self.lanes.iter().all(|lane| lane.frames.is_empty())
+        !self.is_ping_due && self.lanes.iter().all(|lane| lane.frames.is_empty())
     }
 }
 
@@ -53,8 +53,8 @@ impl Outbox {
     pub(crate) fn new(config: &TcpConfig) -> Self {
         let state = State {
             lanes: Default::default(),
-            ping: false,
-            reach: ConnectionState::Untried,
+            is_ping_due: false,
+            connection: ConnectionState::Untried,
             frame_bytes_max: MESSAGE_BYTES_MAX,
         };
         Self {
@@ -75,7 +75,7 @@ impl Outbox {
         if frame.len() > state.frame_bytes_max {
             return Err(SendError::TooLarge);
         }
-        if state.reach == ConnectionState::Closed {
+        if state.connection == ConnectionState::Closed {
             return Err(SendError::Unreachable);
         }
         let queue = &mut state.lanes[lane as usize];
@@ -95,12 +95,12 @@ impl Outbox {
     }
 
     pub(crate) fn request_ping(&self) {
-        self.state().ping = true;
+        self.state().is_ping_due = true;
         self.ready.notify_one();
     }
 
     /// Waits until a frame or a ping is queued.
-    pub(crate) async fn filled(&self) {
+    pub(crate) async fn wait_until_nonempty(&self) {
         while self.state().is_empty() {
             self.ready.notified().await;
         }
@@ -108,7 +108,7 @@ impl Outbox {
 
     /// Waits until the outbox is not empty, and takes frames in priority order until `bytes_max` is reached. Returns whether a ping is due.
     pub(crate) async fn take(&self, frames: &mut Vec<(Lane, Frame)>, bytes_max: usize) -> bool {
-        self.filled().await;
+        self.wait_until_nonempty().await;
         let mut state = self.state();
         let mut bytes = 0;
         for lane in LANES_BY_PRIORITY {
@@ -122,13 +122,13 @@ impl Outbox {
                 frames.push((lane, frame));
             }
         }
-        std::mem::take(&mut state.ping)
+        std::mem::take(&mut state.is_ping_due)
     }
 
     /// Marks the peer as reachable, with its frame size limit. Drops the queued frames that exceed the limit.
     pub(crate) fn open(&self, frame_bytes_max: usize) {
         let mut state = self.state();
-        state.reach = ConnectionState::Open;
+        state.connection = ConnectionState::Open;
         state.frame_bytes_max = frame_bytes_max;
         for queue in &mut state.lanes {
             queue.frames.retain(|frame| frame.len() <= frame_bytes_max);
@@ -138,19 +138,19 @@ impl Outbox {
 
     pub(crate) fn clear(&self) {
         let mut state = self.state();
-        state.ping = false;
+        state.is_ping_due = false;
         state.lanes = Default::default();
     }
 
     /// Drops all queued frames and refuses new frames until [`open`](Self::open). Returns `false` if the outbox was already closed.
     pub(crate) fn close(&self) -> bool {
-        let before = std::mem::replace(&mut self.state().reach, ConnectionState::Closed);
+        let before = std::mem::replace(&mut self.state().connection, ConnectionState::Closed);
         self.clear();
         before != ConnectionState::Closed
     }
 
-    pub(crate) fn reach(&self) -> ConnectionState {
-        self.state().reach
+    pub(crate) fn connection_state(&self) -> ConnectionState {
+        self.state().connection
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

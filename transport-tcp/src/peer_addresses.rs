@@ -78,11 +78,11 @@ impl PeerAddresses {
                 return false;
             }
             sources.log = Some(address.into());
-            let moves = *current != *address;
-            if moves {
+            let is_changed = *current != *address;
+            if is_changed {
                 self.contact().address = None;
             }
-            moves
+            is_changed
         });
     }
 
@@ -102,15 +102,15 @@ impl PeerAddresses {
     /// Returns the addresses to dial, starting with the last working address.
     pub(crate) fn candidates(&self, sources: &Sources) -> Vec<Arc<str>> {
         let mut all = sources.all();
-        let answered = self.contact().address.clone();
-        all.sort_by_key(|address| Some(address) != answered.as_ref());
+        let working_address = self.contact().address.clone();
+        all.sort_by_key(|address| Some(address) != working_address.as_ref());
         all
     }
 
     /// Returns the last working address, or else the first candidate.
     pub(crate) fn address(&self) -> Arc<str> {
-        let answered = self.contact().address.clone();
-        answered.or_else(|| self.sources.borrow().all().into_iter().next()).unwrap_or_default()
+        let working_address = self.contact().address.clone();
+        working_address.or_else(|| self.sources.borrow().all().into_iter().next()).unwrap_or_default()
     }
 
     /// Returns all addresses, formatted for log lines.
@@ -119,7 +119,7 @@ impl PeerAddresses {
     }
 
     /// Records the address at which the peer has responded.
-    pub(crate) fn answered_at(&self, address: &Arc<str>) {
+    pub(crate) fn record_working_address(&self, address: &Arc<str>) {
         self.contact().address = Some(Arc::clone(address));
     }
 

@@ -62,7 +62,7 @@ impl Reader {
     pub(crate) async fn run(mut self) {
         match self.read().await {
             close_reason @ (CloseReason::Frame(_) | CloseReason::IdleTimeout { .. }) => {
-                self.registry.closed(self.peer, close_reason.name(), &close_reason);
+                self.registry.log_closed_connection(self.peer, close_reason.name(), &close_reason);
             }
             close_reason => debug!(peer = %self.peer, reason = %close_reason, "closed a connection"),
         }
@@ -70,7 +70,7 @@ impl Reader {
 
     async fn read(&mut self) -> CloseReason {
         let idle = IdleTimer::default();
-        let mut idle_timeout_expired = pin!(idle.exceeds(self.idle_timeout, || {}));
+        let mut idle_timeout_expired = pin!(idle.wait_for_timeout(self.idle_timeout, || {}));
         loop {
             if let Err(close_reason) = self.deliver().await {
                 return close_reason;
@@ -96,7 +96,7 @@ impl Reader {
         let decoded = loop {
             match self.decoder.next() {
                 Ok(Some((Kind::Message, frame))) => self.frames.push(frame),
-                Ok(Some((Kind::Ping, _))) => self.answer_ping().await?,
+                Ok(Some((Kind::Ping, _))) => self.send_pong().await?,
                 Ok(Some((kind, _))) => break Err(FrameError::Unexpected { kind }),
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error),
@@ -107,11 +107,11 @@ impl Reader {
             return Err(CloseReason::Superseded);
         }
         decoded?;
-        self.inbox_sender.capacity().await;
+        self.inbox_sender.wait_for_capacity().await;
         Ok(())
     }
 
-    async fn answer_ping(&mut self) -> Result<(), CloseReason> {
+    async fn send_pong(&mut self) -> Result<(), CloseReason> {
         let pong = self.encoder.encode_frame(Kind::Pong, Bytes::new());
         let idle_timeout = self.idle_timeout;
         let write = async {

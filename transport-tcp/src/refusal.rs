@@ -32,7 +32,7 @@ pub(crate) enum Refusal {
     )]
     Address { peer: NodeId, wanted: NodeId, me: NodeId },
     #[error("node {peer} is not among the peers of node {me}; add it there if it belongs to the cluster")]
-    Stranger { peer: NodeId, me: NodeId },
+    UnknownPeer { peer: NodeId, me: NodeId },
     #[error(
         "two processes call themselves node {node}; stop one, or give it a number of its own; restart the other if it stays refused"
     )]
@@ -82,7 +82,7 @@ impl Refusal {
             Self::Cluster { .. } => 2,
             Self::Engine { .. } => 3,
             Self::Address { .. } => 4,
-            Self::Stranger { .. } => 5,
+            Self::UnknownPeer { .. } => 5,
             Self::SameNode { .. } | Self::SecondProcess { .. } | Self::ClonedDisk { .. } => 6,
             Self::SameStore { .. } => 7,
             Self::Feature { .. } => 8,

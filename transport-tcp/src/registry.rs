@@ -103,10 +103,10 @@ impl Registry {
     }
 
     /// Negotiates with an inbound hello, and checks that its sender is a known peer.
-    pub(crate) fn admit(&self, theirs: &Hello, mine: &Hello) -> Result<Agreement, Refusal> {
-        let agreement = theirs.agree(mine)?;
-        if !self.knows(theirs.from) {
-            return Err(Refusal::Stranger { peer: theirs.from, me: mine.from });
+    pub(crate) fn admit(&self, peer_hello: &Hello, local_hello: &Hello) -> Result<Agreement, Refusal> {
+        let agreement = peer_hello.agree(local_hello)?;
+        if !self.knows(peer_hello.from) {
+            return Err(Refusal::UnknownPeer { peer: peer_hello.from, me: local_hello.from });
         }
         Ok(agreement)
     }
@@ -114,32 +114,33 @@ impl Registry {
     /// Admits the process behind an inbound connection that has passed all other checks. Refuses clones and duplicate node IDs.
     pub(crate) async fn admit_process(
         &self,
-        theirs: &Hello,
+        peer_hello: &Hello,
         source: SocketAddr,
     ) -> Result<Arc<PeerProcess>, Refusal> {
         // The listening port identifies a process better than the connection's source port.
-        let port = if theirs.port == 0 { source.port() } else { theirs.port };
+        let port = if peer_hello.port == 0 { source.port() } else { peer_hello.port };
         let address: Arc<str> = SocketAddr::new(source.ip().to_canonical(), port).to_string().into();
-        match self.running_original(theirs).await {
-            Some(original) if original.incarnation != theirs.incarnation => {
+        match self.running_original(peer_hello).await {
+            Some(original) if original.incarnation != peer_hello.incarnation => {
                 let (me, original) = (self.identity.node, Arc::clone(&original.address));
-                Err(Refusal::ClonedDisk { me, node: theirs.from, original, clone: address })
+                Err(Refusal::ClonedDisk { me, node: peer_hello.from, original, clone: address })
             }
-            original => self.replace_process(theirs, address, original.is_some()),
+            original => self.replace_process(peer_hello, address, original.is_some()),
         }
     }
 
-    /// Returns the live process at the peer's address that has the same store as `theirs`, if any. A restart and a clone send the same hello,
+    /// Returns the live process at the peer's address that has the same store as `peer_hello`, if any. A restart and a clone send the same hello,
     /// so only a probe of that process distinguishes them. Returns `None` without a probe if the probe cannot affect the admission.
-    async fn running_original(&self, theirs: &Hello) -> Option<Arc<DialledProcess>> {
+    async fn running_original(&self, peer_hello: &Hello) -> Option<Arc<DialledProcess>> {
         let dialled = {
             let state = self.state();
-            let dialled = state.dialled.get(&theirs.from).filter(|dialled| dialled.store == theirs.store)?;
-            let processes = state.processes.get(&theirs.from);
-            let needs_probe = if dialled.incarnation == theirs.incarnation {
-                processes.is_some_and(|processes| processes.have_replaced(theirs.incarnation))
+            let dialled =
+                state.dialled.get(&peer_hello.from).filter(|dialled| dialled.store == peer_hello.store)?;
+            let processes = state.processes.get(&peer_hello.from);
+            let needs_probe = if dialled.incarnation == peer_hello.incarnation {
+                processes.is_some_and(|processes| processes.have_replaced(peer_hello.incarnation))
             } else {
-                !processes.is_some_and(|processes| processes.is_current(theirs.incarnation))
+                !processes.is_some_and(|processes| processes.is_current(peer_hello.incarnation))
             };
             needs_probe.then(|| Arc::clone(dialled))?
         };
@@ -147,16 +148,16 @@ impl Registry {
         dialled.is_running(wait_max).await.then_some(dialled)
     }
 
-    /// Makes the sender of `theirs` the peer's current process, or refuses the sender. `is_original` means that a probe found it alive.
+    /// Makes the sender of `peer_hello` the peer's current process, or refuses the sender. `is_original` means that a probe found it alive.
     fn replace_process(
         &self,
-        theirs: &Hello,
+        peer_hello: &Hello,
         address: Arc<str>,
         is_original: bool,
     ) -> Result<Arc<PeerProcess>, Refusal> {
-        let peer = theirs.from;
+        let peer = peer_hello.from;
         let mut state = self.state();
-        let (incarnation, store) = (theirs.incarnation, theirs.store);
+        let (incarnation, store) = (peer_hello.incarnation, peer_hello.store);
         let recorded = state.stores.get(&peer).copied();
         let processes = state.processes.entry(peer).or_insert_with(|| PeerProcesses::new(incarnation, store));
         processes.set_store(recorded);
@@ -190,7 +191,7 @@ impl Registry {
 
     /// Records a refusal in either direction between this node and `peer`. The refusal shows in the status, and is reported to the node at
     /// growing intervals.
-    pub(crate) fn refused(&self, peer: NodeId, code: u8, reason: &str) {
+    pub(crate) fn record_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         if let Some(refusal) = self.state().peers.get_mut(&peer) {
             *refusal = Some(PeerRefusal { kind: kind_of(code), reason: reason.into() });
         }
@@ -212,11 +213,16 @@ impl Registry {
             return;
         };
         debug!(%peer, reason, withheld, "refused"); // the node logs the event
-        self.inbox.notice(TransportEvent::Refused { peer: Some(peer), reason: reason.to_owned() });
+        self.inbox.push_event(TransportEvent::Refused { peer: Some(peer), reason: reason.to_owned() });
     }
 
     /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
-    pub(crate) fn dropped(&self, address: SocketAddr, cause: &'static str, reason: &dyn Display) {
+    pub(crate) fn log_dropped_connection(
+        &self,
+        address: SocketAddr,
+        cause: &'static str,
+        reason: &dyn Display,
+    ) {
         let report = self.state().callers.may_log((address.ip(), cause));
         if let Some(withheld) = report {
             warn!(%address, %reason, withheld, "refused a connection");
@@ -226,7 +232,7 @@ impl Registry {
     }
 
     /// Logs a listener error that no single connection causes. Throttled per cause.
-    pub(crate) fn listener_problem(&self, cause: &'static str, reason: &dyn Display) {
+    pub(crate) fn log_listener_error(&self, cause: &'static str, reason: &dyn Display) {
         let report = self.state().listener.may_log(cause);
         if let Some(withheld) = report {
             warn!(%reason, withheld, "listener error");
@@ -236,18 +242,23 @@ impl Registry {
     }
 
     /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
-    pub(crate) fn caller_refused(&self, address: SocketAddr, cause: &'static str, reason: String) {
+    pub(crate) fn report_unidentified_refusal(
+        &self,
+        address: SocketAddr,
+        cause: &'static str,
+        reason: String,
+    ) {
         let report = self.state().callers.may_log((address.ip(), cause));
         let Some(withheld) = report else {
             debug!(%address, reason, "still refused");
             return;
         };
         debug!(%address, reason, withheld, "refused"); // the node logs the event
-        self.inbox.notice(TransportEvent::Refused { peer: None, reason });
+        self.inbox.push_event(TransportEvent::Refused { peer: None, reason });
     }
 
     /// Logs that a peer's connection was closed because of an error. Throttled per peer and cause.
-    pub(crate) fn closed(&self, peer: NodeId, cause: &'static str, reason: &dyn Display) {
+    pub(crate) fn log_closed_connection(&self, peer: NodeId, cause: &'static str, reason: &dyn Display) {
         let report = self.state().closings.may_log((peer, cause));
         if let Some(withheld) = report {
             warn!(%peer, %reason, withheld, "closed a connection");
@@ -257,7 +268,7 @@ impl Registry {
     }
 
     /// Records that `peer` accepted this node, which clears the last refusal.
-    pub(crate) fn accepted(&self, peer: NodeId) {
+    pub(crate) fn clear_refusal(&self, peer: NodeId) {
         self.state().peers.entry(peer).and_modify(|refusal| *refusal = None);
     }
 

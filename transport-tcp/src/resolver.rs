@@ -46,10 +46,10 @@ impl Resolver for System {
 }
 
 /// The result of a lookup. An [`io::Error`] cannot be cloned for several callers.
-type Answer = Result<Vec<SocketAddr>, (io::ErrorKind, String)>;
+type LookupResult = Result<Vec<SocketAddr>, (io::ErrorKind, String)>;
 
 /// The callers that wait for each name being looked up.
-type Lookups = BTreeMap<String, Vec<oneshot::Sender<Answer>>>;
+type Lookups = BTreeMap<String, Vec<oneshot::Sender<LookupResult>>>;
 
 static LOOKUPS: Mutex<Lookups> = Mutex::new(BTreeMap::new());
 
@@ -58,7 +58,7 @@ async fn shared_lookup(
     name: String,
     look_up: fn(&str) -> io::Result<Vec<SocketAddr>>,
 ) -> io::Result<Vec<SocketAddr>> {
-    let (sender, answer) = oneshot::channel();
+    let (sender, result) = oneshot::channel();
     let is_first = {
         let mut lookups = lookups();
         let waiting = lookups.entry(name.clone()).or_default();
@@ -71,23 +71,23 @@ async fn shared_lookup(
         let looked_up = name.clone();
         let lookup = thread::Builder::new().name("quorate-lookup".to_owned()).spawn(move || {
             let found = look_up(&looked_up).map_err(|error| (error.kind(), error.to_string()));
-            for waiting in take(&looked_up) {
+            for waiting in take_waiters(&looked_up) {
                 let _ = waiting.send(found.clone()); // unless the caller has timed out
             }
         });
         if let Err(error) = lookup {
-            take(&name);
+            take_waiters(&name);
             return Err(error);
         }
     }
-    match answer.await {
+    match result.await {
         Ok(found) => found.map_err(|(kind, text)| io::Error::new(kind, text)),
         Err(_) => Err(io::Error::other("no thread could be started to look the name up")),
     }
 }
 
 /// Removes the finished lookup of `name`, and returns its waiting callers.
-fn take(name: &str) -> Vec<oneshot::Sender<Answer>> {
+fn take_waiters(name: &str) -> Vec<oneshot::Sender<LookupResult>> {
     lookups().remove(name).unwrap_or_default()
 }
 
@@ -120,14 +120,14 @@ mod tests {
 
     #[test]
     fn hanging_lookup_is_shared_and_does_not_block_shutdown() {
-        let held = LOOKUP_GATE.lock().unwrap();
+        let gate = LOOKUP_GATE.lock().unwrap();
         let (ended, end) = mpsc::channel();
         thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 for _ in 0..5 {
-                    let asked = shared_lookup("silent".to_owned(), hanging_lookup);
-                    tokio::time::timeout(Duration::from_millis(5), asked).await.unwrap_err();
+                    let lookup = shared_lookup("silent".to_owned(), hanging_lookup);
+                    tokio::time::timeout(Duration::from_millis(5), lookup).await.unwrap_err();
                 }
             });
             drop(runtime);
@@ -140,7 +140,7 @@ mod tests {
         let found = runtime.block_on(async {
             let mut late = pin!(shared_lookup("silent".to_owned(), hanging_lookup));
             tokio::time::timeout(Duration::ZERO, &mut late).await.unwrap_err();
-            drop(held);
+            drop(gate);
             late.await.unwrap()
         });
         assert_eq!(found, [SocketAddr::from(([127, 0, 0, 1], 7))]);

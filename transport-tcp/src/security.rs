@@ -55,7 +55,7 @@ impl Security {
     }
 
     /// Runs the TLS handshake on an outbound connection to `peer` at `address`, if TLS is configured.
-    pub(crate) async fn call(
+    pub(crate) async fn connect(
         &self,
         stream: TcpStream,
         identity: &Identity,
@@ -64,7 +64,7 @@ impl Security {
     ) -> Result<Socket, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let stream = tls.call(stream, &identity.cluster, identity.node, peer, address).await?;
+            let stream = tls.connect(stream, &identity.cluster, identity.node, peer, address).await?;
             return Ok(Socket::Tls(stream));
         }
         let _ = (identity, peer, address);
@@ -73,7 +73,7 @@ impl Security {
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
     /// protocol handshake can refuse the peer with a reason.
-    pub(crate) async fn answer(&self, stream: TcpStream) -> Result<Socket, CloseReason> {
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Socket, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let mut first = [0];
@@ -81,8 +81,8 @@ impl Security {
                 return Err(CloseReason::Closed);
             }
             if first[0] != PLAIN {
-                let answered = tls.answer(stream).await;
-                return Ok(Socket::Tls(answered.map_err(|error| CloseReason::Tls { error })?));
+                let accepted = tls.accept(stream).await;
+                return Ok(Socket::Tls(accepted.map_err(|error| CloseReason::Tls { error })?));
             }
         }
         Ok(Socket::Plain(stream))
@@ -96,10 +96,10 @@ impl Security {
         peer: NodeId,
     ) -> Result<(), Refusal> {
         #[cfg(feature = "tls")]
-        if let Some(own) = &self.tls {
+        if let Some(local_tls) = &self.tls {
             let me = identity.node;
             return match socket {
-                Socket::Tls(stream) => tls::check_peer(own, stream, &identity.cluster, me, peer),
+                Socket::Tls(stream) => tls::check_peer(local_tls, stream, &identity.cluster, me, peer),
                 Socket::Plain(_) => Err(Refusal::Encryption {
                     problem: format!("node {me} demands TLS, and node {peer} called without"),
                 }),
@@ -112,7 +112,7 @@ impl Security {
 
 /// Converts an I/O error during the handshake into a refusal if the error is a TLS alert. A peer's rejection of this node's certificate
 /// surfaces only at that point.
-pub(crate) fn explain(close_reason: CloseReason, me: NodeId, peer: NodeId) -> CloseReason {
+pub(crate) fn refusal_from_tls_alert(close_reason: CloseReason, me: NodeId, peer: NodeId) -> CloseReason {
     #[cfg(feature = "tls")]
     if let CloseReason::Io(error) = &close_reason
         && let Some(refusal) = tls::refusal_in(error, me, peer)

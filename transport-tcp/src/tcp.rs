@@ -42,7 +42,7 @@ pub struct Tcp {
     stage: Mutex<Stage>,
     inbox: Arc<Inbox>,
     /// Events taken from the inbox that the node has not polled yet.
-    arrived: VecDeque<Item>,
+    pending_events: VecDeque<Item>,
 }
 
 /// The peers before and after the transport is attached.
@@ -62,11 +62,11 @@ impl Tcp {
         let Some(address) = peers.address(me) else {
             return Err(TransportError(format!("node {me} is not among its peers; add its own address")));
         };
-        let own: Address = address
+        let own_address: Address = address
             .parse()
             .map_err(|problem| TransportError(format!("cannot listen on {address}: {problem}")))?;
         let others = peers.iter().filter(|(peer, _)| *peer != me).map(|(_, address)| address);
-        let listener = match listen_address::resolve(&own, others).await {
+        let listener = match listen_address::resolve(&own_address, others).await {
             Ok(addresses) => TcpListener::bind(&addresses[..]).await,
             Err(error) => Err(error),
         };
@@ -126,8 +126,10 @@ impl Tcp {
             return Ok(());
         }
         // This node's own address may be empty; otherwise it is advertised to peers.
-        let may_lack = |peer, address: &str| peer == self.me && address.is_empty();
-        for (peer, address) in peers.clone().iter().filter(|(peer, address)| !may_lack(*peer, address)) {
+        let is_own_empty_address = |peer, address: &str| peer == self.me && address.is_empty();
+        for (peer, address) in
+            peers.clone().iter().filter(|(peer, address)| !is_own_empty_address(*peer, address))
+        {
             let checked = address.parse::<Address>();
             if peer == self.me && checked.is_err() {
                 tracing::warn!("{address:?} is no address of this node, so the others get none for it");
@@ -179,10 +181,10 @@ impl Transport for Tcp {
             security,
             Arc::clone(&self.inbox),
         ));
-        let (forget, forgotten) = mpsc::unbounded_channel();
+        let (removed_sender, removed_peers) = mpsc::unbounded_channel();
         let resolver = self.resolver.clone().unwrap_or_else(|| Arc::new(System));
-        let mut links = Links::new(Arc::clone(&registry), runtime, resolver, peers, forget);
-        links.spawn(Acceptor::new(listener, registry, forgotten).run());
+        let mut links = Links::new(Arc::clone(&registry), runtime, resolver, peers, removed_sender);
+        links.spawn(Acceptor::new(listener, registry, removed_peers).run());
         *stage = Stage::Attached(links);
         Ok(())
     }
@@ -195,10 +197,10 @@ impl Transport for Tcp {
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        if self.arrived.is_empty() {
-            self.inbox.take(&mut self.arrived, cx);
+        if self.pending_events.is_empty() {
+            self.inbox.take(&mut self.pending_events, cx);
         }
-        self.arrived.pop_front().map_or(Poll::Pending, |item| Poll::Ready(item.release()))
+        self.pending_events.pop_front().map_or(Poll::Pending, |item| Poll::Ready(item.release()))
     }
 
     fn frame_bytes_max(&self) -> usize {
@@ -229,16 +231,16 @@ impl Transport for Tcp {
 
     fn advertised_address(&self) -> Option<String> {
         let stage = self.stage();
-        let given = match &*stage {
+        let configured = match &*stage {
             Stage::Bound(peers) => peers,
-            Stage::Attached(links) => links.given(),
+            Stage::Attached(links) => links.configured_peers(),
         };
-        let own = given.address(self.me)?;
+        let own_address = configured.address(self.me)?;
         if self.resolver.is_some() {
-            return Some(own.to_owned());
+            return Some(own_address.to_owned());
         }
-        let others = given.iter().filter(|(peer, _)| *peer != self.me).map(|(_, address)| address);
-        listen_address::advertised(own, others)
+        let others = configured.iter().filter(|(peer, _)| *peer != self.me).map(|(_, address)| address);
+        listen_address::advertised(own_address, others)
     }
 
     fn forget(&self, node: NodeId) {
@@ -306,7 +308,7 @@ impl Listener {
             resolver: None,
             stage: Mutex::new(Stage::Bound(peers.into())),
             inbox: Arc::default(),
-            arrived: VecDeque::new(),
+            pending_events: VecDeque::new(),
         }
     }
 }

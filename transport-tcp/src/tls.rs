@@ -49,7 +49,7 @@ pub struct Tls {
 #[derive(Debug)]
 struct Shared {
     files: Option<Files>,
-    sides: Sides,
+    configs: TlsConfigs,
     /// The name that the certificate must contain, once a node has attached the transport.
     name: Option<ServerName<'static>>,
 }
@@ -63,9 +63,9 @@ struct Files {
 
 /// The TLS configurations of both sides of a connection, from one set of certificates.
 #[derive(Clone, Debug)]
-struct Sides {
-    called: Arc<ServerConfig>,
-    caller: Arc<ClientConfig>,
+struct TlsConfigs {
+    server: Arc<ServerConfig>,
+    client: Arc<ClientConfig>,
     certificate: CertificateDer<'static>,
 }
 
@@ -83,8 +83,8 @@ impl Tls {
         let path = |path: &Path| path.to_owned();
         let (certificate, key) = (path(certificate.as_ref()), path(key.as_ref()));
         let files = Files { certificate, key, authority: path(authority.as_ref()) };
-        let sides = files.load()?;
-        Ok(Self::new(Some(files), sides))
+        let configs = files.load()?;
+        Ok(Self::new(Some(files), configs))
     }
 
     /// Loads the certificates like [`from_files`](Self::from_files), from memory.
@@ -92,11 +92,11 @@ impl Tls {
     /// # Errors
     /// If a certificate or the key is invalid.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, TransportError> {
-        Ok(Self::new(None, Sides::parse(certificate, key, authority)?))
+        Ok(Self::new(None, TlsConfigs::parse(certificate, key, authority)?))
     }
 
-    fn new(files: Option<Files>, sides: Sides) -> Self {
-        Self { shared: Arc::new(Mutex::new(Shared { files, sides, name: None })), names_hosts: false }
+    fn new(files: Option<Files>, configs: TlsConfigs) -> Self {
+        Self { shared: Arc::new(Mutex::new(Shared { files, configs, name: None })), names_hosts: false }
     }
 
     /// Switches to certificates that name hosts instead of nodes, as with web servers. A node checks that a peer's certificate matches the
@@ -116,7 +116,7 @@ impl Tls {
         let files = files.ok_or_else(|| {
             TransportError("the certificates came from memory; replace them from there".to_owned())
         })?;
-        self.take(files.load()?)
+        self.install(files.load()?)
     }
 
     /// Replaces the certificates from memory. New connections use the new certificates; existing connections are not affected.
@@ -124,15 +124,15 @@ impl Tls {
     /// # Errors
     /// If a certificate or the key is invalid; nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<(), TransportError> {
-        self.take(Sides::parse(certificate, key, authority)?)
+        self.install(TlsConfigs::parse(certificate, key, authority)?)
     }
 
-    fn take(&self, sides: Sides) -> Result<(), TransportError> {
+    fn install(&self, configs: TlsConfigs) -> Result<(), TransportError> {
         let mut shared = self.shared();
         if let Some(name) = &shared.name {
-            sides.check_name(name)?;
+            configs.check_name(name)?;
         }
-        shared.sides = sides;
+        shared.configs = configs;
         Ok(())
     }
 
@@ -148,13 +148,13 @@ impl Tls {
         }
         let name = server_name(cluster, me).map_err(TransportError)?;
         let mut shared = self.shared();
-        shared.sides.check_name(&name)?;
+        shared.configs.check_name(&name)?;
         shared.name = Some(name);
         Ok(())
     }
 
     /// Runs the TLS handshake on an outbound connection. The peer's certificate must name the dialled node or host.
-    pub(crate) async fn call(
+    pub(crate) async fn connect(
         &self,
         stream: TcpStream,
         cluster: &ClusterName,
@@ -164,8 +164,8 @@ impl Tls {
     ) -> Result<Box<TlsStream<TcpStream>>, CloseReason> {
         let name = if self.names_hosts { host_name(address) } else { server_name(cluster, peer) };
         let name = name.map_err(|problem| Refusal::Encryption { problem })?;
-        let caller = Arc::clone(&self.shared().sides.caller);
-        match TlsConnector::from(caller).connect(name, stream).await {
+        let client = Arc::clone(&self.shared().configs.client);
+        match TlsConnector::from(client).connect(name, stream).await {
             Ok(stream) => {
                 let stream = Box::new(stream.into());
                 if uses_our_protocol(&stream) {
@@ -186,9 +186,9 @@ impl Tls {
 
     /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the cluster. [`check_peer`] checks the name
     /// once the hello has identified the node.
-    pub(crate) async fn answer(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, io::Error> {
-        let called = Arc::clone(&self.shared().sides.called);
-        Ok(Box::new(TlsAcceptor::from(called).accept(stream).await?.into()))
+    pub(crate) async fn accept(&self, stream: TcpStream) -> Result<Box<TlsStream<TcpStream>>, io::Error> {
+        let server = Arc::clone(&self.shared().configs.server);
+        Ok(Box::new(TlsAcceptor::from(server).accept(stream).await?.into()))
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
@@ -217,10 +217,10 @@ pub(crate) fn check_peer(
         return Ok(());
     }
     let (_, connection) = stream.get_ref();
-    let shown = connection.peer_certificates().and_then(<[_]>::first);
+    let presented = connection.peer_certificates().and_then(<[_]>::first);
     let checked = server_name(cluster, peer).and_then(|name| {
-        let shown = shown.ok_or_else(|| "it showed none".to_owned())?;
-        let parsed = ParsedCertificate::try_from(shown).map_err(|error| error.to_string())?;
+        let presented = presented.ok_or_else(|| "it showed none".to_owned())?;
+        let parsed = ParsedCertificate::try_from(presented).map_err(|error| error.to_string())?;
         verify_server_name(&parsed, &name).map_err(|error| error.to_string())
     });
     checked.map_err(|problem| Refusal::Certificate { me, peer, problem })
@@ -244,7 +244,7 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
 pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: SocketAddr) -> Option<String> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
-            let remedy = "it must show one that the cluster's authority has signed";
+            let remedy = "the caller must present a certificate that the cluster's authority has signed";
             Some(format!(
                 "node {me} does not accept the certificate of a caller from {address}: {error}; {remedy}"
             ))
@@ -271,19 +271,19 @@ fn host_name(address: &str) -> Result<ServerName<'static>, String> {
 }
 
 impl Files {
-    fn load(&self) -> Result<Sides, TransportError> {
+    fn load(&self) -> Result<TlsConfigs, TransportError> {
         let read = tls::read;
-        Sides::parse(&read(&self.certificate)?, &read(&self.key)?, &read(&self.authority)?)
+        TlsConfigs::parse(&read(&self.certificate)?, &read(&self.key)?, &read(&self.authority)?)
     }
 }
 
-impl Sides {
+impl TlsConfigs {
     fn parse(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, TransportError> {
-        let own = Certificate::parse(certificate, key, "the node's")?;
+        let own_certificate = Certificate::parse(certificate, key, "the node's")?;
         let authorities = tls::authorities(authority, "give the one that signs the members' certificates")?;
-        let called = own.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
-        let caller = tls::caller(authorities, Some(&own), APPLICATION)?;
-        Ok(Self { called, caller, certificate: own.leaf() })
+        let server = own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
+        let client = tls::caller(authorities, Some(&own_certificate), APPLICATION)?;
+        Ok(Self { server, client, certificate: own_certificate.leaf() })
     }
 
     fn check_name(&self, name: &ServerName<'_>) -> Result<(), TransportError> {

@@ -20,7 +20,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// Generous timeout, which only a failing test reaches.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn held_bytes() -> usize {
+fn allocated_bytes() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
@@ -54,19 +54,22 @@ async fn retained_frame_holds_little_extra_memory() {
     let (a, b) = (Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap());
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let (mut a, mut b) = (attach(a, 1, peers), attach(b, 2, peers));
-    for (entry_bytes, count, held_max) in [(18, 2_000, 500), (40 << 10, 200, 100 << 10)] {
+    for (entry_bytes, count, bytes_per_entry_max) in [(18, 2_000, 500), (40 << 10, 200, 100 << 10)] {
         let entry = Frame { head: Bytes::from_static(b"entry"), body: vec![1; entry_bytes].into() };
         let other = Frame { head: vec![2; 30 << 10].into(), body: Bytes::new() };
-        let mut kept = Vec::with_capacity(count);
-        let before = held_bytes();
+        let mut retained = Vec::with_capacity(count);
+        let before = allocated_bytes();
         for _ in 0..count {
             a.send(NodeId(2), Lane::Data, entry.clone()).unwrap();
             a.send(NodeId(2), Lane::Data, other.clone()).unwrap();
-            kept.push(next_frame(&mut b).await);
+            retained.push(next_frame(&mut b).await);
             assert_eq!(next_frame(&mut b).await.len(), other.len());
         }
-        let held = held_bytes().saturating_sub(before) / count;
-        assert!(held <= held_max, "{held} bytes are held for each entry of {entry_bytes}");
-        assert!(kept.iter().all(|frame| *frame == entry));
+        let bytes_per_entry = allocated_bytes().saturating_sub(before) / count;
+        assert!(
+            bytes_per_entry <= bytes_per_entry_max,
+            "{bytes_per_entry} bytes are held for each entry of {entry_bytes}"
+        );
+        assert!(retained.iter().all(|frame| *frame == entry));
     }
 }

@@ -145,7 +145,8 @@ async fn main() -> Outcome<()> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let mut arguments = std::env::args().skip(1);
     let id: u64 = arguments.next().ok_or("the first argument is the member's id")?.parse()?;
-    let directory = PathBuf::from(arguments.next().ok_or("the second is its data directory")?);
+    let directory =
+        PathBuf::from(arguments.next().ok_or("the second argument is the member's data directory")?);
     let peers: Vec<(u64, String)> = (1..).zip(arguments).collect();
     let log = FileLog::open(directory.join("log"))?;
     let path = directory.join("texts.redb");
@@ -159,11 +160,11 @@ async fn main() -> Outcome<()> {
         .start()?;
     let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let answer = match line.split_once(' ') {
+        let response = match line.split_once(' ') {
             Some((name, text)) => node.propose((name.into(), text.into())).await.map(|()| "set".into()),
             None => node.read(move |texts| texts.get(&line).unwrap_or_else(|error| error.to_string())).await,
         };
-        println!("{}", answer.unwrap_or_else(|error| error.to_string()));
+        println!("{}", response.unwrap_or_else(|error| error.to_string()));
     }
     node.shutdown().await;
     Ok(())

@@ -32,16 +32,16 @@ impl Member {
 
     /// Sends `line` until the response is `expected`. Retries, because an election may be in progress.
     fn send_until(&mut self, line: &str, expected: &str) {
-        let mut answer = String::new();
+        let mut response = String::new();
         for _ in 0..10 {
             writeln!(self.input, "{line}").unwrap();
-            answer = self.output.next().expect("the process runs").unwrap();
-            if answer == expected {
+            response = self.output.next().expect("the process runs").unwrap();
+            if response == expected {
                 return;
             }
             sleep(Duration::from_millis(100));
         }
-        panic!("{line:?} is answered with {answer:?}, not {expected:?}");
+        panic!("{line:?} got the response {response:?}, not {expected:?}");
     }
 }
 
@@ -70,7 +70,10 @@ fn members_after_kill_restart_from_database() {
     drop((one, two));
 
     let mut members = [1, 2, 3].map(start);
-    assert!(members[1].applied_at_start > members[2].applied_at_start, "the third one missed something");
+    assert!(
+        members[1].applied_at_start > members[2].applied_at_start,
+        "member 3 must have missed the later writes"
+    );
     for member in &mut members {
         member.send_until("greeting", "hello 9");
     }

@@ -78,7 +78,10 @@ async fn health(State(node): State<Node<Settings>>) -> (StatusCode, Json<Value>)
 }
 
 /// An error response. The status code shows whether the request may have been applied, and whether to retry.
-struct HttpError(StatusCode, String);
+struct HttpError {
+    status: StatusCode,
+    message: String,
+}
 
 impl From<Error> for HttpError {
     fn from(error: Error) -> Self {
@@ -91,19 +94,19 @@ impl From<Error> for HttpError {
             // Not applied. The client may retry on any member.
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self(status, error.to_string())
+        Self { status, message: error.to_string() }
     }
 }
 
 impl From<JsonRejection> for HttpError {
     fn from(rejection: JsonRejection) -> Self {
-        Self(rejection.status(), rejection.body_text())
+        Self { status: rejection.status(), message: rejection.body_text() }
     }
 }
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        (self.0, Json(json!({ "error": self.1 }))).into_response()
+        (self.status, Json(json!({ "error": self.message }))).into_response()
     }
 }
 

@@ -30,10 +30,10 @@ impl Member {
         for _ in 0..50 {
             match self.try_send(method, path, body) {
                 Some((503, _)) | None => sleep(Duration::from_millis(200)),
-                Some(answer) => return answer,
+                Some(response) => return response,
             }
         }
-        panic!("{method} {path} has no answer");
+        panic!("{method} {path} got no response");
     }
 
     /// Sends a request once. Returns `None` if the member is not listening yet.
@@ -47,17 +47,20 @@ impl Member {
             self.http
         )
         .unwrap();
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
         let status = head.split(' ').nth(1).expect("a status").parse().unwrap();
         Some((status, serde_json::from_str(body).expect("JSON")))
     }
 
     /// Stops the member with SIGTERM, and asserts that it exits successfully.
     fn stop(mut self) {
-        let asked = Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
-        assert!(asked.success() && self.process.wait().unwrap().success(), "it ends in good order");
+        let signalled = Command::new("kill").arg(self.process.id().to_string()).status().unwrap();
+        assert!(
+            signalled.success() && self.process.wait().unwrap().success(),
+            "the member must exit successfully"
+        );
     }
 
     fn put(&self, value: &str, version: u64) -> (u16, Value) {
@@ -91,19 +94,19 @@ fn settings_survive_kill_and_full_restart() {
     let [one, two, three] = [1, 2, 3].map(start);
     assert_eq!(one.put("dark", 0), (200, setting("dark", 1)));
     assert_eq!(two.get("theme"), (200, setting("dark", 1)));
-    assert_eq!(two.put("light", 0), (409, setting("dark", 1)), "somebody else was faster");
+    assert_eq!(two.put("light", 0), (409, setting("dark", 1)), "a write with a stale version is rejected");
     assert_eq!(three.get("font"), (404, setting("", 0)));
     let (status, problem) = three.send("PUT", "/settings/theme", "dark");
     assert!(status == 400 && problem["error"].is_string(), "{status} {problem}");
     assert_eq!(three.send("GET", "/health", "").0, 200);
 
     drop(one);
-    let mut answer = two.put("light", 1);
-    while answer.0 == 504 {
+    let mut response = two.put("light", 1);
+    while response.0 == 504 {
         // The write may have been applied. In that case the retry is rejected, and its response contains the written setting.
-        answer = two.put("light", 1);
+        response = two.put("light", 1);
     }
-    assert_eq!(answer.1, setting("light", 2));
+    assert_eq!(response.1, setting("light", 2));
     assert_eq!(three.get("theme"), (200, setting("light", 2)));
 
     two.stop();

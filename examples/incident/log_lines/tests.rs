@@ -53,17 +53,17 @@ fn killed_node_stops_at_time_of_lost_connection() {
     };
     let starts = r#""message":"no leader","role":"follower","starts":true"#;
     let lost = |peer: u64| format!(r#""message":"unreachable","peer":"{peer}""#);
-    let ends = |lines: &[String]| {
+    let stops = |lines: &[String]| {
         let (recording, _) = recording_of([lines.join("\n").as_bytes()]).unwrap();
-        let ends = recording.events().filter(|event| event.kind == Kind::Stop);
-        ends.map(|event| (event.at / 1_000_000, event.node)).collect::<Vec<_>>()
+        let stops = recording.events().filter(|event| event.kind == Kind::Stop);
+        stops.map(|event| (event.at / 1_000_000, event.node)).collect::<Vec<_>>()
     };
     let begin = [line(0, 1, starts), line(0, 2, starts), line(5, 1, &lost(2))];
     let noted = line(8, 2, r#""message":"the log was not closed""#);
-    assert_eq!(ends(&[&begin[..], &[noted, line(9, 2, starts)]].concat()), [(5, Some(2))]);
+    assert_eq!(stops(&[&begin[..], &[noted, line(9, 2, starts)]].concat()), [(5, Some(2))]);
     let was_there = line(7, 2, r#""message":"follows leader 1","role":"follower""#);
-    assert_eq!(ends(&[&begin[..], &[was_there]].concat()), []);
-    assert_eq!(ends(&begin), []);
+    assert_eq!(stops(&[&begin[..], &[was_there]].concat()), []);
+    assert_eq!(stops(&begin), []);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn overlong_line_is_skipped() {
 const STARTS: &str = r#"{"timestamp":"2026-03-01T12:00:01Z","node":2,"role":"follower","starts":true}"#;
 
 /// Unusual JSON values with which [`damaged`] replaces a field.
-const ODD: [&str; 14] = [
+const UNUSUAL_VALUES: [&str; 14] = [
     "null",
     "[{}]",
     "-1",
@@ -105,7 +105,7 @@ fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
             let values: Vec<usize> = line.match_indices("\":").map(|(at, _)| at + 2).collect();
             let from = *random.pick(&values).unwrap();
             let to = from + line[from..].find([',', '}']).unwrap();
-            bytes.splice(from..to, random.pick(&ODD).unwrap().bytes());
+            bytes.splice(from..to, random.pick(&UNUSUAL_VALUES).unwrap().bytes());
         }
     }
     bytes.retain(|byte| *byte != b'\n');
@@ -116,13 +116,13 @@ fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
 fn corrupted_logs_every_line_is_drawn_or_skipped() {
     let (mut drawn_though_damaged, mut all_skipped) = (0, 0);
     for seed in 0..500 {
-        let (mut random, mut logs, mut whole) = (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
+        let (mut random, mut logs, mut intact) = (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
         let count = random.below(20);
         for _ in 0..count {
             let line = *random.pick(&[LEADER, LOST, FLAT, STARTS]).unwrap();
             let log = &mut logs[random.below(2) as usize];
             if random.one_in(3) {
-                whole.push(event(line.as_bytes()).unwrap().text);
+                intact.push(event(line.as_bytes()).unwrap().text);
                 log.extend(line.bytes());
             } else {
                 log.extend(damaged(line, &mut random));
@@ -133,7 +133,7 @@ fn corrupted_logs_every_line_is_drawn_or_skipped() {
         let mut texts: Vec<_> = recording.events().map(|event| &event.text).collect();
         texts.retain(|text| !text.starts_with("stopped without a log line"));
         assert_eq!(texts.len() as u64 + skipped, count, "seed {seed}");
-        for text in &whole {
+        for text in &intact {
             let at = texts.iter().position(|drawn| *drawn == text);
             texts.swap_remove(at.unwrap_or_else(|| panic!("seed {seed}: {text} is missing")));
         }
@@ -186,10 +186,10 @@ async fn real_node_logs_show_leaders_in_order() {
     let log = log.0.lock().unwrap().clone();
     let (recording, skipped) = recording_of([&log[..]]).unwrap();
     assert_eq!((skipped, recording.nodes().len()), (0, 3));
-    let led: Vec<_> = recording.events().filter(|event| event.role == Some("leader")).collect();
-    let leaders: Vec<_> = led.iter().filter_map(|event| event.node).collect();
-    assert_eq!(leaders, [first.0, second.0], "{led:?}");
-    assert!(led.iter().all(|event| event.term.is_some()), "{led:?}");
+    let leader_events: Vec<_> = recording.events().filter(|event| event.role == Some("leader")).collect();
+    let leaders: Vec<_> = leader_events.iter().filter_map(|event| event.node).collect();
+    assert_eq!(leaders, [first.0, second.0], "{leader_events:?}");
+    assert!(leader_events.iter().all(|event| event.term.is_some()), "{leader_events:?}");
     let starts = recording.events().filter(|event| event.kind == Kind::Start);
     assert_eq!(starts.count(), 3);
 

@@ -16,7 +16,7 @@ impl Clock {
     }
 
     /// Returns whether the interval is still running.
-    pub(crate) fn runs(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.elapsed() < self.interval
     }
 
@@ -25,7 +25,7 @@ impl Clock {
     }
 
     /// Runs `work` with the clock paused.
-    pub(crate) fn paused<T>(&mut self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn while_paused<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let begin = Instant::now();
         let done = work();
         self.paused += begin.elapsed();

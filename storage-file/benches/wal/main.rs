@@ -94,9 +94,9 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
             }
             columns.iter_mut().zip(counts).for_each(|(column, count)| column.push(count / 10.0));
         }
-        let [raws, ours @ ..] = columns;
+        let [raws, log_columns @ ..] = columns;
         print!("| batches of {batch} | {:.0} |", median(raws.clone()));
-        for logs in ours {
+        for logs in log_columns {
             let ratio = median(logs.iter().zip(&raws).map(|(log, raw)| log / raw).collect());
             print!(" {:.0} | {ratio:.2} |", median(logs));
         }
@@ -113,7 +113,7 @@ fn many_writers(dir: &Path, arguments: &Arguments) {
         let (mut appends, mut syncs) = (Vec::new(), Vec::new());
         for round in 0..arguments.rounds {
             let path = dir.join(format!("many-{count}-{round}"));
-            let (append, sync) = writers::many(&path, count, arguments.seconds);
+            let (append, sync) = writers::measure_many_writers(&path, count, arguments.seconds);
             appends.push(append);
             syncs.push(sync);
         }

@@ -40,8 +40,8 @@ impl Raw {
     pub(crate) fn per_second(&mut self, seconds: f64) -> f64 {
         self.load_into_cache();
         let (mut clock, mut count) = (Clock::start(seconds), 0);
-        while clock.runs() {
-            clock.paused(|| drop(self.source.batch()));
+        while clock.is_running() {
+            clock.while_paused(|| drop(self.source.batch()));
             if self.offset + self.payload.len() as u64 > FILE_BYTES {
                 self.offset = 0;
             }

@@ -25,7 +25,7 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
     let entries = batches * BATCH;
     write(path, payload, entries);
     for is_cold in [false, true] {
-        let (mut reads, mut opens, mut ratios, mut kept) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        let (mut reads, mut opens, mut ratios, mut retained_bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
         let mut read_bytes = 0;
         for round in 0..=rounds {
             let evict =
@@ -43,7 +43,7 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
             let (_log, recovered) = open_at(path, FileLogConfig::default()).unwrap();
             let open = begin.elapsed().as_secs_f64();
             let change = region.change();
-            kept = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
+            retained_bytes = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
             assert!(recovered.outline.last() >= Index(entries));
             // Round 0 is a warm-up.
             if round > 0 {
@@ -60,7 +60,7 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
                 median(reads),
                 median(opens),
                 median(ratios),
-                kept >> 10
+                retained_bytes >> 10
             );
         }
     }

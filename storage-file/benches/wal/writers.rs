@@ -47,9 +47,9 @@ pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
 }
 
 /// Opens a log and writes until its first full-size segment is ready. Returns the log and its last index.
-fn warm(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
-    let folder = plan.over(Arc::new(RealFolder::open(path).unwrap()));
-    let (mut log, _) = open_in(folder, FileLogConfig::default()).unwrap();
+fn open_warmed_up(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
+    let directory = plan.over(Arc::new(RealFolder::open(path).unwrap()));
+    let (mut log, _) = open_in(directory, FileLogConfig::default()).unwrap();
     let body = body(256);
     let mut last = 0;
     for _ in 0..20 {
@@ -81,9 +81,9 @@ pub(crate) struct BatchSource {
 }
 
 /// Number of entries that compaction retains: about 3 segments.
-const KEPT: u64 = 500_000;
+const RETAINED_ENTRIES: u64 = 500_000;
 /// Number of entries per compaction: about half a segment.
-const COMPACTED: u64 = 90_000;
+const COMPACTION_STEP: u64 = 90_000;
 /// Number of entries in the largest batch.
 const ENTRIES_MAX: u64 = 256;
 
@@ -91,10 +91,10 @@ impl SingleWriter {
     /// Creates a writer for batches of `entries` entries, and writes until segments are being recycled.
     pub(crate) fn new(path: &Path, entries: u64) -> Self {
         let plan = FaultPlan::default();
-        let (log, last) = warm(path, &plan);
+        let (log, last) = open_warmed_up(path, &plan);
         let source = BatchSource { last, ..BatchSource::new(ENTRIES_MAX) };
         let mut writer = Self { log, plan, seq: last, source };
-        while writer.source.compacted < KEPT {
+        while writer.source.compacted < RETAINED_ENTRIES {
             let batch = writer.source.batch();
             writer.submit(batch);
             harness::durable(&mut writer.log).unwrap();
@@ -110,22 +110,23 @@ impl SingleWriter {
         let (first, syncs_before) = (self.seq, self.plan.count(Operation::Sync));
         let mut durable = first;
         let mut clock = Clock::start(seconds);
-        while clock.runs() {
+        while clock.is_running() {
             if in_flight == 0 {
-                let batch = clock.paused(|| self.source.batch());
+                let batch = clock.while_paused(|| self.source.batch());
                 self.seq += 1;
                 self.log.submit_and_wait(WriteSeq(self.seq), batch).unwrap();
                 durable = self.seq;
                 continue;
             }
             while self.seq < durable + in_flight {
-                let begun = |writer: &Self| writer.plan.count(Operation::Sync) - syncs_before;
-                while self.seq > durable && begun(self) < self.seq - first {
+                let syncs_started = |writer: &Self| writer.plan.count(Operation::Sync) - syncs_before;
+                while self.seq > durable && syncs_started(self) < self.seq - first {
                     std::thread::yield_now();
                 }
                 // While a batch is in flight, generating the next batch overlaps with the sync, so the clock keeps running.
                 let is_idle = self.seq == durable;
-                let batch = if is_idle { clock.paused(|| self.source.batch()) } else { self.source.batch() };
+                let batch =
+                    if is_idle { clock.while_paused(|| self.source.batch()) } else { self.source.batch() };
                 self.submit(batch);
             }
             durable = harness::durable(&mut self.log).unwrap().0;
@@ -155,8 +156,8 @@ impl BatchSource {
     pub(crate) fn batch(&mut self) -> Batch {
         let indices = self.last + 1..=self.last + self.entries;
         let entries = indices.zip(&self.bodies).map(|(index, body)| Op::Put(entry(index, body)));
-        let compact = (self.last > self.compacted + KEPT + COMPACTED).then(|| {
-            self.compacted += COMPACTED;
+        let compact = (self.last > self.compacted + RETAINED_ENTRIES + COMPACTION_STEP).then(|| {
+            self.compacted += COMPACTION_STEP;
             Op::Compact { upto: Index(self.compacted), generation: Generation::new(1, NodeId(1)) }
         });
         self.last += self.entries;
@@ -165,9 +166,9 @@ impl BatchSource {
 }
 
 /// Returns the appends and syncs per second of `writers` writers, each of which waits for its own entry.
-pub(crate) fn many(path: &Path, writers: u64, seconds: f64) -> (f64, f64) {
+pub(crate) fn measure_many_writers(path: &Path, writers: u64, seconds: f64) -> (f64, f64) {
     let plan = FaultPlan::default();
-    let (mut log, first) = warm(path, &plan);
+    let (mut log, first) = open_warmed_up(path, &plan);
     let body = body(256);
     let (mut last, mut durable) = (first, first);
     let before = plan.count(Operation::Sync);

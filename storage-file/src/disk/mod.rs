@@ -25,7 +25,7 @@ pub trait Folder: Send + Sync + 'static {
     /// Creates an empty file, or fails if the name exists. The name is durable after [`sync`](Self::sync).
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
-    /// Opens a file for reading and writing.
+    /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
     /// Renames a file and replaces any file with the new name.
@@ -174,8 +174,8 @@ impl RealFolder {
 /// Syncs a directory if its file system supports that. Read-only file systems, mount points and shares of a virtual machine's host may
 /// not. PostgreSQL and SQLite ignore that error too.
 fn sync_directory(path: &Path) -> io::Result<()> {
-    let folder = fs::File::open(path)?;
-    match or_plain_fsync(folder.sync_all(), || Ok(rustix::fs::fsync(&folder)?)) {
+    let directory = fs::File::open(path)?;
+    match or_plain_fsync(directory.sync_all(), || Ok(rustix::fs::fsync(&directory)?)) {
         Err(error) if is_unsupported(&error) => Ok(()),
         synced => synced,
     }
@@ -183,8 +183,9 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Returns whether `error` means that the file system does not support the operation.
 fn is_unsupported(error: &io::Error) -> bool {
-    let unknown = [Errno::INVAL, Errno::BADF, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOTTY];
-    Errno::from_io_error(error).is_some_and(|error| unknown.contains(&error))
+    let unsupported_codes =
+        [Errno::INVAL, Errno::BADF, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOTTY];
+    Errno::from_io_error(error).is_some_and(|error| unsupported_codes.contains(&error))
 }
 
 /// Returns `synced`, or on macOS the result of `plain` if the full sync is unsupported.
@@ -199,7 +200,7 @@ fn or_plain_fsync(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>
 
 /// Magic numbers (`man 2 statfs`) of the file systems whose inode numbers may change whenever Linux reloads a file.
 #[cfg(target_os = "linux")]
-const RENUMBERING: [u32; 7] = [
+const RENUMBERING_FILE_SYSTEMS: [u32; 7] = [
     0x4d44,      // FAT
     0x2011_bab0, // exFAT
     0x517b,      // SMB, in 3 versions
@@ -219,15 +220,15 @@ const WITH_SNAPSHOT_IDS: [u32; 2] = [
 /// space in the background, and on a network share the server does.
 #[cfg(target_os = "linux")]
 #[allow(clippy::cast_sign_loss)] // the magic number is a pattern of 32 bits
-pub(crate) fn frees_in_place(path: &Path) -> io::Result<bool> {
+pub(crate) fn freeing_stalls_syncs(path: &Path) -> io::Result<bool> {
     const NFS: u32 = 0x6969;
     let kind = rustix::fs::statfs(path)?.f_type as u32;
-    Ok(kind != NFS && !RENUMBERING.contains(&kind) && !WITH_SNAPSHOT_IDS.contains(&kind))
+    Ok(kind != NFS && !RENUMBERING_FILE_SYSTEMS.contains(&kind) && !WITH_SNAPSHOT_IDS.contains(&kind))
 }
 
 #[cfg(not(target_os = "linux"))]
 #[allow(clippy::unnecessary_wraps, reason = "as on Linux")]
-pub(crate) const fn frees_in_place(_: &Path) -> io::Result<bool> {
+pub(crate) const fn freeing_stalls_syncs(_: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
@@ -300,7 +301,10 @@ impl Folder for RealFolder {
         // Other file systems return their device number, which may change, or an ID that their snapshots share.
         let number =
             WITH_SNAPSHOT_IDS.contains(&kind).then(|| rustix::fs::statvfs(&self.path)).transpose()?;
-        Ok(Volume { number: number.map(|found| found.f_fsid), renumbers: RENUMBERING.contains(&kind) })
+        Ok(Volume {
+            number: number.map(|found| found.f_fsid),
+            renumbers: RENUMBERING_FILE_SYSTEMS.contains(&kind),
+        })
     }
 
     fn random(&self) -> io::Result<u128> {

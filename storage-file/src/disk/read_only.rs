@@ -17,7 +17,7 @@ impl ReadOnlyFolder {
     }
 }
 
-fn refused<T>() -> io::Result<T> {
+fn read_only_error<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
@@ -34,7 +34,7 @@ impl Folder for ReadOnlyFolder {
     }
 
     fn create(&self, _: &str) -> io::Result<Arc<dyn File>> {
-        refused()
+        read_only_error()
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -42,15 +42,15 @@ impl Folder for ReadOnlyFolder {
     }
 
     fn rename(&self, _: &str, _: &str) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn remove(&self, _: &str) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn sync(&self) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
@@ -97,16 +97,16 @@ mod tests {
     fn read_only_directory_rejects_all_changes() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("a"), b"as it was").unwrap();
-        let folder = ReadOnlyFolder::new(dir.path().to_owned());
-        let file = folder.open("a").unwrap();
+        let directory = ReadOnlyFolder::new(dir.path().to_owned());
+        let file = directory.open("a").unwrap();
         assert!(file.write_at(b"x", 0).is_err(), "the file is not open for writing");
         assert!(file.set_size(1).is_err());
-        assert!(folder.create("b").is_err());
-        assert!(folder.rename("a", "b").is_err());
-        assert!(folder.remove("a").is_err());
-        assert_eq!(folder.folder("b").unwrap().list().unwrap(), Vec::<String>::new());
-        assert!(folder.lock("LOCK").unwrap().is_some());
-        assert_eq!(folder.list().unwrap(), ["a"]);
+        assert!(directory.create("b").is_err());
+        assert!(directory.rename("a", "b").is_err());
+        assert!(directory.remove("a").is_err());
+        assert_eq!(directory.folder("b").unwrap().list().unwrap(), Vec::<String>::new());
+        assert!(directory.lock("LOCK").unwrap().is_some());
+        assert_eq!(directory.list().unwrap(), ["a"]);
         assert_eq!(fs::read(dir.path().join("a")).unwrap(), b"as it was");
     }
 

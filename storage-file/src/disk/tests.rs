@@ -34,8 +34,7 @@ fn open_parent_writable_but_unreadable_succeeds() {
 fn full_sync_unsupported_falls_back_to_fsync() {
     let failed = |errno: Errno| Err(io::Error::from(errno));
     or_plain_fsync(failed(Errno::NOTSUP), || Ok(())).unwrap();
-    or_plain_fsync(failed(Errno::IO), || Ok(()))
-        .expect_err("after a failed sync a second one proves nothing");
+    or_plain_fsync(failed(Errno::IO), || Ok(())).expect_err("a failed sync must not be retried");
     or_plain_fsync(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
 }
 
@@ -44,10 +43,10 @@ fn lock_inherited_by_child_is_released_on_drop() {
     let dir = tempfile::tempdir().unwrap();
     let file = fs::File::create(dir.path().join("LOCK")).unwrap();
     file.try_lock().unwrap();
-    let folder = RealFolder::open(dir.path()).unwrap();
-    assert!(folder.lock("LOCK").unwrap().is_none());
+    let directory = RealFolder::open(dir.path()).unwrap();
+    assert!(directory.lock("LOCK").unwrap().is_none());
     let inherited = file.try_clone().unwrap();
     drop(Locked(file));
-    assert!(folder.lock("LOCK").unwrap().is_some());
+    assert!(directory.lock("LOCK").unwrap().is_some());
     drop(inherited);
 }

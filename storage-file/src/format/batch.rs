@@ -93,8 +93,8 @@ impl BatchHeader {
 }
 
 fn header_checksum(bytes: &[u8; HEADER_BYTES], seed: Seed, offset: u64) -> u32 {
-    let of_offset = crc32c::crc32c_append(seed.0, &offset.to_le_bytes());
-    crc32c::crc32c_append(of_offset, &bytes[8..])
+    let offset_checksum = crc32c::crc32c_append(seed.0, &offset.to_le_bytes());
+    crc32c::crc32c_append(offset_checksum, &bytes[8..])
 }
 
 /// Location of a batch in a segment, with the header fields that do not depend on the operations.
@@ -113,9 +113,9 @@ pub(crate) struct Section {
 
 /// Returns an upper bound for the encoded size of a batch with these sections, in bytes.
 pub(crate) fn encoded_len(sections: &[Section]) -> usize {
-    let named = sections.iter().filter(|section| section.log_op.is_some()).count();
+    let log_op_count = sections.iter().filter(|section| section.log_op.is_some()).count();
     let ops = sections.iter().flat_map(|section| &section.ops);
-    HEADER_BYTES + named * operation::LOG_OP_BYTES + ops.map(operation::encoded_len).sum::<usize>()
+    HEADER_BYTES + log_op_count * operation::LOG_OP_BYTES + ops.map(operation::encoded_len).sum::<usize>()
 }
 
 /// Operation count and running checksum of a batch body that is being encoded.
@@ -132,7 +132,7 @@ impl Body {
         let Some((first, following)) = ops.split_first() else { return 0 };
         let at = out.len();
         let extra_entries = operation::encode(first, following, seed, out);
-        self.count(&out[at..]);
+        self.record_op(&out[at..]);
         1 + extra_entries
     }
 
@@ -140,16 +140,16 @@ impl Body {
     pub(crate) fn push_log_op(&mut self, log_op: LogOp, seed: Seed, out: &mut Vec<u8>) {
         let at = out.len();
         log_op.encode(seed, out);
-        self.count(&out[at..]);
+        self.record_op(&out[at..]);
     }
 
     /// Recomputes the checksums of all operations in an encoded body for a segment with `seed`.
     pub(crate) fn reseed(mut bytes: &mut [u8], seed: Seed) -> Self {
         let mut body = Self::default();
         while !bytes.is_empty() {
-            let taken = operation::reseed(bytes, seed);
-            body.count(bytes);
-            bytes = &mut bytes[taken..];
+            let op_bytes = operation::reseed(bytes, seed);
+            body.record_op(bytes);
+            bytes = &mut bytes[op_bytes..];
         }
         body
     }
@@ -166,13 +166,13 @@ impl Body {
     ) -> Option<()> {
         let mut has_log_op = false;
         for _ in 0..header.op_count {
-            let (op, taken) = operation::decode(from, seed).ok()?;
+            let (op, op_bytes) = operation::decode(from, seed).ok()?;
             has_log_op |= matches!(op, DecodedOp::Log(_));
             let at = out.len();
-            out.extend_from_slice(&from[..taken]);
+            out.extend_from_slice(&from[..op_bytes]);
             operation::reseed(&mut out[at..], new_seed);
-            self.count(&out[at..]);
-            from = &from[taken..];
+            self.record_op(&out[at..]);
+            from = &from[op_bytes..];
         }
         if has_log_op {
             // The next source batch began in group 0, so select group 0 explicitly in the merged batch.
@@ -182,7 +182,7 @@ impl Body {
     }
 
     /// Adds the encoded operation at the front of `op` to the count and the checksum.
-    fn count(&mut self, op: &[u8]) {
+    fn record_op(&mut self, op: &[u8]) {
         self.op_count += 1;
         self.ops_checksum = crc32c::crc32c_append(self.ops_checksum, &op[..operation::HEADER_BYTES]);
     }
@@ -255,9 +255,9 @@ pub(crate) fn decode_body<'a>(
 pub(crate) fn has_valid_checksums(header: &BatchHeader, mut body: &[u8], seed: Seed) -> bool {
     let mut ops_checksum = 0;
     for _ in 0..header.op_count {
-        let Some(taken) = operation::has_valid_checksums(body, seed) else { return false };
+        let Some(op_bytes) = operation::has_valid_checksums(body, seed) else { return false };
         ops_checksum = crc32c::crc32c_append(ops_checksum, &body[..operation::HEADER_BYTES]);
-        body = &body[taken..];
+        body = &body[op_bytes..];
     }
     ops_checksum == header.ops_checksum
 }
@@ -268,10 +268,10 @@ pub(crate) fn salvage_indices(mut body: &[u8], seed: Seed) -> Option<(Index, Ind
     while !body.is_empty() {
         // Operations are aligned, so trying every aligned offset finds the next intact operation.
         let mut bytes = ALIGNMENT as usize;
-        if let Some((first, last, taken)) = operation::decode_indices(body, seed) {
+        if let Some((first, last, op_bytes)) = operation::decode_indices(body, seed) {
             let (low, high) = found.unwrap_or((first, last));
             found = Some((low.min(first), high.max(last)));
-            bytes = taken;
+            bytes = op_bytes;
         }
         body = body.get(bytes..).unwrap_or_default();
     }

@@ -1,4 +1,4 @@
-//! The file `PLACE`, which detects a data directory that was copied or restored from a backup.
+//! The copy guard: the file `PLACE`, which detects a data directory that was copied or restored from a backup.
 //!
 //! `PLACE` contains its own inode number and birth time. A copy of the file contains the old values but has a new inode. The file is
 //! replaced regularly, which also detects an older copy written over newer files. After the rollback of a file system snapshot the inodes
@@ -37,91 +37,95 @@ struct Place {
 }
 
 /// Rejects a directory other than the directory in which the log was last written, unless `is_moved` is set.
-pub(crate) fn check(folder: &dyn Folder, store: StoreId, is_moved: bool) -> Result<(), StorageError> {
-    let path = folder.path().join(FILE);
+pub(crate) fn check(directory: &dyn Folder, store: StoreId, is_moved: bool) -> Result<(), StorageError> {
+    let path = directory.path().join(FILE);
     // A missing or damaged file is no evidence of a copy: an old version may have written the log.
-    let Some(at) = read(folder).map_err(StorageError::io("cannot read", &path))? else { return Ok(()) };
-    let here = folder.file_number(FILE).and_then(|number| Ok((number, folder.volume()?)));
-    let (number, volume) = here.map_err(StorageError::io("cannot stat", &path))?;
-    let is_here = number.is_none_or(|number| is_same(at.number, number));
-    let is_live = at.volume.is_none() || volume.number.is_none() || at.volume == volume.number;
+    let Some(recorded) = read(directory).map_err(StorageError::io("cannot read", &path))? else {
+        return Ok(());
+    };
+    let current = directory.file_number(FILE).and_then(|number| Ok((number, directory.volume()?)));
+    let (number, volume) = current.map_err(StorageError::io("cannot stat", &path))?;
+    let is_same_file = number.is_none_or(|number| is_same_file_number(recorded.number, number));
+    let is_same_volume =
+        recorded.volume.is_none() || volume.number.is_none() || recorded.volume == volume.number;
     if mutated("file/older-copy-believed") {
         return Ok(());
     }
-    if (is_here && is_live) || is_moved || at.store != store {
+    // A guard of another store is left over from an earlier log, and proves nothing about this log.
+    if (is_same_file && is_same_volume) || is_moved || recorded.store != store {
         return Ok(());
     }
     let foreign = |field, found: u128, expected: u128, remedy| StorageError::Foreign {
-        path: folder.path().to_owned(),
+        path: directory.path().to_owned(),
         field,
         found: found.to_string(),
         expected: expected.to_string(),
         remedy,
     };
-    if is_here {
+    if is_same_file {
         let (found, expected) =
-            (at.volume.unwrap_or_default().into(), volume.number.unwrap_or_default().into());
-        return Err(foreign("volume", found, expected, SNAPSHOT));
+            (recorded.volume.unwrap_or_default().into(), volume.number.unwrap_or_default().into());
+        return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY));
     }
-    let remedy = if volume.renumbers { RENUMBERED } else { COPY };
-    Err(foreign(FIELD, at.number, number.unwrap_or_default(), remedy))
+    let remedy = if volume.renumbers { RENUMBERED_REMEDY } else { COPY_REMEDY };
+    Err(foreign(FIELD, recorded.number, number.unwrap_or_default(), remedy))
 }
 
-const COPY: &str = "it was copied or moved, or brought back from a copy: use the original, or, if this is the newest state \
+const COPY_REMEDY: &str = "it was copied or moved, or brought back from a copy: use the original, or, if this is the newest state \
                     there is and the original will never be used again, open it with `RecoveryMode::AcceptMoved`";
-const SNAPSHOT: &str = "it was moved there, or a snapshot of its file system was brought back, which lacks what the node has \
+const SNAPSHOT_REMEDY: &str = "it was moved there, or a snapshot of its file system was brought back, which lacks what the node has \
                         promised since: use the original, or, if this is the newest state there is and the original will \
                         never be used again, open it with `RecoveryMode::AcceptMoved`";
-const RENUMBERED: &str = "this kind of file system may give its files other numbers at any time, so it is \
-                          unknown whether the log was brought back from a copy: keep it on another (SMB: mount it with \
+const RENUMBERED_REMEDY: &str = "this kind of file system may give its files other numbers at any time, so it is \
+                          unknown whether the log was brought back from a copy: keep it on another file system (SMB: mount it with \
                           `serverino`), or open it with `FileLogConfig::files_renumbered`, and make sure \
                           that no older copy is ever used";
 
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system upgrade may add birth times, so an unknown
 /// birth time matches any other.
-const fn is_same(one: u128, other: u128) -> bool {
+const fn is_same_file_number(one: u128, other: u128) -> bool {
     let (number, birth_time) = (one >> 64 == other >> 64, [one as u64, other as u64]);
     number && (birth_time[0] == birth_time[1] || birth_time[0] == 0 || birth_time[1] == 0)
 }
 
 /// Reads `PLACE`. Returns `None` if the file is missing or damaged.
-fn read(folder: &dyn Folder) -> io::Result<Option<Place>> {
-    if !folder.list()?.iter().any(|name| name == FILE) {
+fn read(directory: &dyn Folder) -> io::Result<Option<Place>> {
+    if !directory.list()?.iter().any(|name| name == FILE) {
         return Ok(None);
     }
-    let file = folder.open(FILE)?;
+    let file = directory.open(FILE)?;
     let len = file.size()?;
     if len != BYTES && len != BYTES_WITH_VOLUME {
         return Ok(None);
     }
     let mut bytes = vec![0; len as usize];
     file.read_at(&mut bytes, 0)?;
-    let (held, checksum) = bytes.split_at(bytes.len() - 4);
-    let mut from = &held[8..];
+    let (content, checksum) = bytes.split_at(bytes.len() - 4);
+    let mut from = &content[8..];
     let version = from.get_u32_le();
     let (store, number) = (StoreId(from.get_u128_le()), from.get_u128_le());
     let volume = from.try_get_u64_le().ok();
     let is_known = version == if volume.is_some() { VERSION_WITH_VOLUME } else { VERSION };
-    let is_sound = held[..8] == MAGIC && is_known && checksum == crc32c::crc32c(held).to_le_bytes();
-    Ok(is_sound.then_some(Place { store, number, volume }))
+    let is_valid = content[..8] == MAGIC && is_known && checksum == crc32c::crc32c(content).to_le_bytes();
+    Ok(is_valid.then_some(Place { store, number, volume }))
 }
 
 /// Replaces `PLACE` with a new file, so that all earlier copies of the directory are rejected.
-pub(crate) fn renew(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
-    write(folder, store).map_err(StorageError::io("cannot write", folder.path().join(FILE)))
+pub(crate) fn renew(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
+    write(directory, store).map_err(StorageError::io("cannot write", directory.path().join(FILE)))
 }
 
-fn write(folder: &dyn Folder, store: StoreId) -> io::Result<()> {
-    let file = match folder.create(FILE_NEW) {
+fn write(directory: &dyn Folder, store: StoreId) -> io::Result<()> {
+    let file = match directory.create(FILE_NEW) {
         // Left over from an interrupted attempt, for example on a full disk.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            folder.remove(FILE_NEW)?;
-            folder.create(FILE_NEW)?
+            directory.remove(FILE_NEW)?;
+            directory.create(FILE_NEW)?
         }
         created => created?,
     };
-    let Some(number) = folder.file_number(FILE_NEW)? else { return folder.remove(FILE_NEW) };
-    let volume = folder.volume()?.number;
+    let Some(number) = directory.file_number(FILE_NEW)? else { return directory.remove(FILE_NEW) };
+    let volume = directory.volume()?.number;
     let mut bytes = Vec::with_capacity(BYTES_WITH_VOLUME as usize);
     bytes.put_slice(&MAGIC);
     bytes.put_u32_le(if volume.is_some() { VERSION_WITH_VOLUME } else { VERSION });
@@ -131,6 +135,6 @@ fn write(folder: &dyn Folder, store: StoreId) -> io::Result<()> {
     bytes.put_u32_le(crc32c::crc32c(&bytes));
     file.write_at(&bytes, 0)?;
     file.sync()?;
-    folder.rename(FILE_NEW, FILE)?;
-    folder.sync()
+    directory.rename(FILE_NEW, FILE)?;
+    directory.sync()
 }

@@ -20,7 +20,7 @@ const FILE_BYTES_MAX: u64 = 4096;
 
 /// Writes `IDENTITY` atomically. `is_substitute` records that the log replaces a damaged log.
 pub(crate) fn create(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     identity: &Identity,
     store: StoreId,
     is_substitute: bool,
@@ -37,20 +37,20 @@ pub(crate) fn create(
     }
     let checksum = checksum(&bytes);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-    segment::write_atomically(folder, FILE, &bytes)
-        .map_err(StorageError::io("cannot write", folder.path().join(FILE)))
+    segment::write_atomically(directory, FILE, &bytes)
+        .map_err(StorageError::io("cannot write", directory.path().join(FILE)))
 }
 
-fn read(folder: &dyn Folder) -> io::Result<Vec<u8>> {
-    let file = folder.open(FILE)?;
+fn read(directory: &dyn Folder) -> io::Result<Vec<u8>> {
+    let file = directory.open(FILE)?;
     let mut bytes = vec![0; file.size()?.min(FILE_BYTES_MAX) as usize];
     file.read_at(&mut bytes, 0).map(|()| bytes)
 }
 
 /// Reads `IDENTITY` without comparing the owner. Fails if the file is damaged or has a newer version.
-pub(crate) fn owner(folder: &dyn Folder) -> Result<Owner, StorageError> {
-    let path = folder.path().join(FILE);
-    let bytes = read(folder).map_err(StorageError::io("cannot read", &path))?;
+pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, StorageError> {
+    let path = directory.path().join(FILE);
+    let bytes = read(directory).map_err(StorageError::io("cannot read", &path))?;
     let Some((version, found)) = decode(&bytes) else {
         let problem = format!("its content is invalid, so the owner of the log is unknown; {REMEDY}");
         return Err(StorageError::Corrupt { file: path, offset: 0, problem });
@@ -60,8 +60,8 @@ pub(crate) fn owner(folder: &dyn Folder) -> Result<Owner, StorageError> {
 }
 
 /// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and whether the store replaced a damaged store.
-pub(crate) fn check(folder: &dyn Folder, identity: &Identity) -> Result<(StoreId, bool), StorageError> {
-    let found = owner(folder)?;
+pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(StoreId, bool), StorageError> {
+    let found = owner(directory)?;
     let store = (found.store, found.is_substitute);
     let fields = [
         (
@@ -80,12 +80,12 @@ pub(crate) fn check(folder: &dyn Folder, identity: &Identity) -> Result<(StoreId
             "engine",
             found.engine,
             identity.engine.to_string(),
-            "enable that engine's feature, and name it with `.engine::<E>()` if you name any; its data moves to another with `change_engine`",
+            "enable that engine's feature, and name it with `.engine::<E>()` if you name any; its data moves to another engine with `change_engine`",
         ),
     ];
     for (field, found, expected, remedy) in fields {
         if found != expected {
-            let path = folder.path().to_owned();
+            let path = directory.path().to_owned();
             return Err(StorageError::Foreign { path, field, found, expected, remedy });
         }
     }
@@ -93,21 +93,21 @@ pub(crate) fn check(folder: &dyn Folder, identity: &Identity) -> Result<(StoreId
 }
 
 /// Returns the store ID without comparing the owner, or `None` if the file is missing or damaged.
-pub(crate) fn store_of(folder: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
-    Ok(found(folder)?.map(|found| found.store))
+pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
+    Ok(read_valid_owner(directory)?.map(|found| found.store))
 }
 
 /// Returns the name of the engine that wrote the log, or `None` if the file is missing or will be rejected when the log is attached.
-pub(crate) fn engine_of(folder: &dyn Folder) -> Result<Option<String>, StorageError> {
-    Ok(found(folder)?.map(|found| found.engine))
+pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, StorageError> {
+    Ok(read_valid_owner(directory)?.map(|found| found.engine))
 }
 
 /// Returns the content of `IDENTITY`, or `None` if the file is missing, damaged or of a newer version.
-fn found(folder: &dyn Folder) -> Result<Option<Owner>, StorageError> {
-    match read(folder) {
+fn read_valid_owner(directory: &dyn Folder) -> Result<Option<Owner>, StorageError> {
+    match read(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => {
-            let bytes = read.map_err(StorageError::io("cannot read", folder.path().join(FILE)))?;
+            let bytes = read.map_err(StorageError::io("cannot read", directory.path().join(FILE)))?;
             Ok(decode(&bytes).and_then(|(_, found)| found))
         }
     }
@@ -126,8 +126,8 @@ pub(crate) struct Owner {
 fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
     let mut from = bytes.strip_prefix(&MAGIC)?;
     let version = from.try_get_u32_le().ok()?;
-    let stated = from.try_get_u32_le().ok()?;
-    if stated != checksum(bytes) {
+    let stated_checksum = from.try_get_u32_le().ok()?;
+    if stated_checksum != checksum(bytes) {
         return None;
     }
     if version > FORMAT_VERSION_REPLACEMENT {

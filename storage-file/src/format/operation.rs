@@ -126,9 +126,11 @@ pub(crate) fn encode(op: &Op, following: &[Op], seed: Seed, out: &mut Vec<u8>) -
         Op::Put(entry) => return encode_entries(entry, following, seed, out),
         Op::HardState(bytes) => encode_other(HARD_STATE, bytes, seed, out),
         Op::TruncateFrom(from) => encode_other(TRUNCATE_FROM, &from.0.to_le_bytes(), seed, out),
-        Op::Compact { upto, generation } => encode_other(COMPACT, &position(*upto, *generation), seed, out),
+        Op::Compact { upto, generation } => {
+            encode_other(COMPACT, &encode_position(*upto, *generation), seed, out);
+        }
         Op::SnapshotMark(mark) => {
-            let mut payload = position(mark.index, mark.generation).to_vec();
+            let mut payload = encode_position(mark.index, mark.generation).to_vec();
             payload.put_slice(&mark.membership.encode());
             encode_other(SNAPSHOT_MARK, &payload, seed, out);
         }
@@ -148,7 +150,7 @@ fn encode_entries(first: &Entry, following: &[Op], seed: Seed, out: &mut Vec<u8>
         let following = following[..extra_entries.into()]
             .iter()
             .filter_map(|op| if let Op::Put(entry) = op { Some(entry) } else { None });
-        header.join(extra_entries, std::iter::once(first).chain(following), payload);
+        header.set_joint_checksum(extra_entries, std::iter::once(first).chain(following), payload);
     }
     bytes.copy_from_slice(&header.with_checksum(seed, payload));
     out.resize(out.len().next_multiple_of(8), 0);
@@ -162,7 +164,7 @@ fn encode_other(kind: u8, payload: &[u8], seed: Seed, out: &mut Vec<u8>) {
 }
 
 /// Encodes an index and a generation.
-fn position(index: Index, generation: Generation) -> [u8; 24] {
+fn encode_position(index: Index, generation: Generation) -> [u8; 24] {
     let mut bytes = [0; 24];
     let mut out = &mut bytes[..];
     out.put_u64_le(index.0);
@@ -201,7 +203,12 @@ impl Header {
 
     /// Sets the number of entries after the first, and the joint checksum. The joint checksum covers the payload that the header checksum
     /// does not.
-    fn join<'a>(&mut self, extra_entries: u16, entries: impl Iterator<Item = &'a Entry>, payload: &[u8]) {
+    fn set_joint_checksum<'a>(
+        &mut self,
+        extra_entries: u16,
+        entries: impl Iterator<Item = &'a Entry>,
+        payload: &[u8],
+    ) {
         let has_own_checksums = payload.len() / (usize::from(extra_entries) + 1) >= OWN_CHECKSUM_BYTES_MIN;
         let joint = if has_own_checksums {
             let mut joint = Joint::default();
@@ -305,25 +312,25 @@ impl DecodedOp<'_> {
 /// Decodes the operation at the front of `bytes`, and returns it with its length. The error describes the fault.
 #[inline]
 pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize), String> {
-    let (header, payload) = take(bytes, seed)?;
-    let taken = header.padded_len();
+    let (header, payload) = split_header(bytes, seed)?;
+    let op_bytes = header.padded_len();
     match header.kind() {
         PUT => {}
-        kind @ (SELECT | REMOVE) => return Ok((DecodedOp::Log(LogOp::decode(kind, payload)?), taken)),
-        kind => return Ok((DecodedOp::Other(decode_other(kind, payload)?), taken)),
+        kind @ (SELECT | REMOVE) => return Ok((DecodedOp::Log(LogOp::decode(kind, payload)?), op_bytes)),
+        kind => return Ok((DecodedOp::Other(decode_other(kind, payload)?), op_bytes)),
     }
     let entries = Run::decode(payload, header.extra_entries()).map_err(|error| error.to_string())?;
     if header.extra_entries() > 0 {
-        let whose = || format!("entries {} to {}", entries.first().index, entries.last());
-        let found = header.joint_checksum(payload).map_err(|error| format!("{}: {error}", whose()))?;
-        check(found, header.number_at(12), || whose() + " have")?;
+        let entry_range = || format!("entries {} to {}", entries.first().index, entries.last());
+        let found = header.joint_checksum(payload).map_err(|error| format!("{}: {error}", entry_range()))?;
+        compare_checksums(found, header.number_at(12), || entry_range() + " have")?;
     }
-    Ok((DecodedOp::Put(entries), taken))
+    Ok((DecodedOp::Put(entries), op_bytes))
 }
 
 /// Returns the length of the operation at the front of `bytes` if all its checksums match, even if this version cannot decode it.
 pub(crate) fn has_valid_checksums(bytes: &[u8], seed: Seed) -> Option<usize> {
-    let (header, payload) = take(bytes, seed).ok()?;
+    let (header, payload) = split_header(bytes, seed).ok()?;
     let has_valid_checksums = match (header.kind(), header.extra_entries()) {
         (PUT, 0) => record::is_whole(payload),
         (PUT, _) => header.joint_checksum(payload) == Ok(header.number_at(12)),
@@ -363,7 +370,7 @@ pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, 
     if bytes.first() != Some(&PUT) {
         return None;
     }
-    let (header, payload) = take(bytes, seed).ok()?;
+    let (header, payload) = split_header(bytes, seed).ok()?;
     let (first, _) = record::decode_header(payload).ok()?;
     let last = first.index.0.saturating_add(header.extra_entries().into());
     Some((first.index, Index(last), header.padded_len()))
@@ -371,18 +378,18 @@ pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, 
 
 /// Verifies the operation header at the front of `bytes`, and returns it with the payload.
 #[inline]
-fn take(bytes: &[u8], seed: Seed) -> Result<(Header, &[u8]), String> {
+fn split_header(bytes: &[u8], seed: Seed) -> Result<(Header, &[u8]), String> {
     let (header, following) = bytes.split_first_chunk().ok_or("an operation is cut short")?;
     let header = Header(*header);
     let payload = following.get(..header.payload_len()).ok_or("an operation is cut short")?;
     if header.padded_len() > bytes.len() {
         return Err("an operation is cut short".to_owned());
     }
-    check(header.checksum(seed, payload), header.number_at(8), || "an operation has".to_owned())?;
+    compare_checksums(header.checksum(seed, payload), header.number_at(8), || "an operation has".to_owned())?;
     Ok((header, payload))
 }
 
-fn check(found: u32, stated: u32, what: impl Fn() -> String) -> Result<(), String> {
+fn compare_checksums(found: u32, stated: u32, what: impl Fn() -> String) -> Result<(), String> {
     if found == stated {
         return Ok(());
     }

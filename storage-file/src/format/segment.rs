@@ -27,7 +27,8 @@ const BLANK_BYTES: usize = 1 << 20;
 pub(crate) const FORMAT_VERSION: u16 = 5;
 /// Format version written once the directory has had several groups. Also the newest version that this program reads.
 pub(crate) const FORMAT_VERSION_WITH_GROUPS: u16 = 6;
-/// Oldest format version that this program reads. Version 1 had no seals, without which a missing segment may go undetected.
+/// Oldest format version that this program reads. Version 1 had no seals: markers at the end of a finished segment,
+/// without which a missing next segment may go undetected.
 const FORMAT_VERSION_MIN: u16 = 2;
 
 /// Decoded header of a segment.
@@ -98,8 +99,8 @@ impl SegmentHeader {
         let mut from = fields.strip_prefix(&MAGIC)?;
         let version = from.get_u16_le();
         let min_reader_version = from.get_u16_le();
-        let stated = from.get_u32_le();
-        if stated != checksum(fields) {
+        let stated_checksum = from.get_u32_le();
+        if stated_checksum != checksum(fields) {
             return None;
         }
         if min_reader_version > FORMAT_VERSION_WITH_GROUPS {
@@ -122,7 +123,7 @@ impl SegmentHeader {
             first_batch,
             oldest_needed,
         };
-        (first_batch <= batch::NUMBER_MAX).then_some(Ok((header, stated)))
+        (first_batch <= batch::NUMBER_MAX).then_some(Ok((header, stated_checksum)))
     }
 }
 
@@ -187,17 +188,17 @@ impl Segment {
     }
 
     /// Opens the segment `seq`. Returns `None` if the file is a spare.
-    pub(crate) fn open(folder: &dyn Folder, seq: u64) -> Result<Option<Self>, StorageError> {
+    pub(crate) fn open(directory: &dyn Folder, seq: u64) -> Result<Option<Self>, StorageError> {
         let name = file_name(seq);
-        let path = folder.path().join(&name);
-        let file = folder.open(&name).map_err(StorageError::io("cannot open", &path))?;
+        let path = directory.path().join(&name);
+        let file = directory.open(&name).map_err(StorageError::io("cannot open", &path))?;
         let size = file.size().map_err(StorageError::io("cannot read", &path))?;
         let mut page = vec![0; HEADER_BYTES.min(size) as usize];
         file.read_at(&mut page, 0).map_err(StorageError::io("cannot read", &path))?;
         let (header, checksum) = match SegmentHeader::decode(&page) {
             Ok(found) => found,
             Err(HeaderProblem::Spare) => return Ok(None),
-            Err(HeaderProblem::Blank) => return Self::blank(&*file, size, path),
+            Err(HeaderProblem::Blank) => return Self::open_blank(&*file, size, path),
             Err(HeaderProblem::Version(found)) => {
                 let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_WITH_GROUPS.into());
                 return Err(StorageError::Version { path, found: found.into(), oldest, supported });
@@ -213,7 +214,7 @@ impl Segment {
 
     /// Handles a file whose header page is all zeros. An all-zero file is a spare of version 2. Any other data means that the header was
     /// lost.
-    fn blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, StorageError> {
+    fn open_blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, StorageError> {
         let mut bytes = vec![0; BLANK_BYTES];
         for at in (0..size).step_by(BLANK_BYTES) {
             let chunk = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
@@ -225,12 +226,12 @@ impl Segment {
         Ok(None)
     }
 
-    /// Returns the segment's file, and opens it in `folder` if it is closed.
-    pub(crate) fn file(&self, folder: &dyn Folder) -> io::Result<Arc<dyn File>> {
+    /// Returns the segment's file, and opens it in `directory` if it is closed.
+    pub(crate) fn file(&self, directory: &dyn Folder) -> io::Result<Arc<dyn File>> {
         // Hold the lock while opening, so that the file is not removed in between.
         match &*lock(&self.file) {
             Handle::Open(file) | Handle::Removed(file) => Ok(file.clone()),
-            Handle::Closed => folder.open(&file_name(self.header.seq)),
+            Handle::Closed => directory.open(&file_name(self.header.seq)),
         }
     }
 
@@ -270,16 +271,16 @@ pub(crate) const REMEDY: &str = "to rejoin the cluster without this log, open th
 pub(crate) const UNFINISHED: &str = ".new";
 
 /// Writes the file `name` atomically and durably, through a temporary file.
-pub(crate) fn write_atomically(folder: &dyn Folder, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_atomically(directory: &dyn Folder, name: &str, bytes: &[u8]) -> io::Result<()> {
     let unfinished = format!("{name}{UNFINISHED}");
-    if folder.list()?.contains(&unfinished) {
-        folder.remove(&unfinished)?;
+    if directory.list()?.contains(&unfinished) {
+        directory.remove(&unfinished)?;
     }
-    let file = folder.create(&unfinished)?;
+    let file = directory.create(&unfinished)?;
     file.write_at(bytes, 0)?;
     file.sync()?;
-    folder.rename(&unfinished, name)?;
-    folder.sync()
+    directory.rename(&unfinished, name)?;
+    directory.sync()
 }
 
 pub(crate) fn file_name(seq: u64) -> String {

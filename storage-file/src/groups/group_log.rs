@@ -85,7 +85,7 @@ impl LogStorage for GroupLog {
         if self.id == LogId::FIRST {
             return self.shared.log.snapshots();
         }
-        Box::new(GroupSnapshots::of(&self.shared, self.id))
+        Box::new(GroupSnapshots::new(&self.shared, self.id))
     }
 }
 

@@ -64,8 +64,8 @@ impl SharedFileLog {
     ///
     /// # Errors
     /// See [`FileLog::open_with_config`].
-    pub fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
-        FileLog::open_in_with_config(folder, config).map(Self::from_log)
+    pub fn open_in(directory: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
+        FileLog::open_in_with_config(directory, config).map(Self::from_log)
     }
 
     fn from_log(log: FileLog) -> Self {
@@ -87,7 +87,7 @@ impl SharedFileLog {
     }
 
     fn progress(&self, group: GroupId) -> Option<Arc<Progress>> {
-        self.logs.get(&group)?.1.upgrade()
+        self.logs.get(&group).and_then(|(_, progress)| progress.upgrade())
     }
 
     fn wake_all(&self) {
@@ -122,9 +122,9 @@ impl GroupStorage for SharedFileLog {
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
-        let once = StorageError::Unsupported { what: "a log can be attached only once" };
-        let shared = Arc::get_mut(&mut self.shared).ok_or(once)?;
-        let store_before = identity::store_of(&*shared.log.resources.folder)?;
+        let already_attached = StorageError::Unsupported { what: "a log can be attached only once" };
+        let shared = Arc::get_mut(&mut self.shared).ok_or(already_attached)?;
+        let store_before = identity::store_of(&*shared.log.resources.directory)?;
         let recovered = shared.log.attach_logs(identity, true)?;
         (shared.store, shared.is_substitute) = (recovered.store, recovered.is_substitute);
         shared.is_new = store_before != Some(recovered.store);
@@ -135,7 +135,8 @@ impl GroupStorage for SharedFileLog {
         self.logs = found.map(|(id, _)| (id.group, (id.number, Weak::new()))).collect();
         self.removals = logs.removals();
         drop(logs);
-        for id in snapshots::find(shared)? {
+        // A crash may leave a log with a snapshot but without a batch. Create such logs again.
+        for id in snapshots::recover_directories(shared)? {
             self.logs.insert(id.group, (id.number, Weak::new()));
             self.removals = self.removals.max(id.number);
             shared.submit(id.selection(), &Batch::new(), Waiter::None);
@@ -158,12 +159,12 @@ impl GroupStorage for SharedFileLog {
             // The log summary only reflects written batches, so first write the batches that the previous owner left queued.
             self.shared.write_now(&progress)?;
         }
-        let known = self.logs.get(&group).map(|(number, _)| *number);
+        let known_number = self.logs.get(&group).map(|(number, _)| *number);
         // The store ID derives from this number. After a crash before the log's first write, the ID changes only if a log was removed in
         // between.
-        let number = if group == GroupId::ZERO { 0 } else { known.unwrap_or(self.removals) };
+        let number = if group == GroupId::ZERO { 0 } else { known_number.unwrap_or(self.removals) };
         let (id, progress) = (LogId { group, number }, Arc::new(Progress::open()));
-        if known.is_none() {
+        if known_number.is_none() {
             self.shared.submit(id.selection(), &Batch::new(), Waiter::None);
         }
         self.logs.insert(group, (number, Arc::downgrade(&progress)));
@@ -172,9 +173,9 @@ impl GroupStorage for SharedFileLog {
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
         let (done, removed) = oneshot::channel();
-        let begun = self.begin_removal(group, done);
+        let queued = self.begin_removal(group, done);
         Box::pin(async move {
-            begun?;
+            queued?;
             removed.await.map_err(|_| StorageError::Poisoned)
         })
     }
@@ -185,7 +186,7 @@ impl GroupStorage for SharedFileLog {
         let writer = &self.shared.log.resources.shared;
         while let Poll::Ready(durable) = writer.poll(cx) {
             match durable {
-                Ok(seq) => self.shared.report(seq),
+                Ok(seq) => self.shared.notify_durable(seq),
                 Err(error) => {
                     self.shared.fail(error.clone());
                     self.wake_all();
@@ -203,7 +204,7 @@ impl GroupStorage for SharedFileLog {
 
 impl fmt::Debug for SharedFileLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = self.shared.log.resources.folder.path();
+        let path = self.shared.log.resources.directory.path();
         f.debug_struct("SharedFileLog")
             .field("path", &path)
             .field("groups", &self.logs.len())

@@ -130,8 +130,8 @@ impl SharedLog {
         let in_flight = lock(&self.in_flight);
         let is_of_group =
             |waiter: &Waiter| matches!(waiter, Waiter::Group(waiting, _) if Arc::ptr_eq(waiting, progress));
-        let Some(later) = in_flight.waiters.iter().rev().position(is_of_group) else { return Ok(()) };
-        let last = WriteSeq(in_flight.last.0 - later as u64);
+        let Some(later_batches) = in_flight.waiters.iter().rev().position(is_of_group) else { return Ok(()) };
+        let last = WriteSeq(in_flight.last.0 - later_batches as u64);
         drop(in_flight);
         let writer = &self.log.resources.shared;
         if !writer.has_written(last)? {
@@ -140,27 +140,27 @@ impl SharedLog {
         if writer.has_written(last)? {
             return Ok(());
         }
-        Err(StorageError::Full { path: self.log.resources.folder.path().to_owned() })
+        Err(StorageError::Full { path: self.log.resources.directory.path().to_owned() })
     }
 
     /// Notifies the waiters of all batches up to `durable`.
-    pub(super) fn report(&self, durable: WriteSeq) {
+    pub(super) fn notify_durable(&self, durable: WriteSeq) {
         let mut in_flight = lock(&self.in_flight);
-        let mut later = (in_flight.last.0 - durable.0) as usize;
+        let mut later_batches = (in_flight.last.0 - durable.0) as usize;
         if mutated("file/all-groups-told-durable") {
-            later = 0;
+            later_batches = 0;
         }
-        let count = in_flight.waiters.len().saturating_sub(later);
-        let served: Vec<Waiter> = in_flight.waiters.drain(..count).collect();
+        let count = in_flight.waiters.len().saturating_sub(later_batches);
+        let durable_waiters: Vec<Waiter> = in_flight.waiters.drain(..count).collect();
         drop(in_flight);
         // Do all stores before the wake-ups: unlike wake-ups, the stores can overlap their cache misses.
-        for waiter in &served {
+        for waiter in &durable_waiters {
             if let Waiter::Group(progress, seq) = waiter {
                 progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
             }
         }
-        let mut wakers = Vec::with_capacity(served.len());
-        for waiter in served {
+        let mut wakers = Vec::with_capacity(durable_waiters.len());
+        for waiter in durable_waiters {
             match waiter {
                 Waiter::None => {}
                 Waiter::Group(progress, _) => wakers.extend(progress.waker.take()),

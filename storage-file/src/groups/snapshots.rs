@@ -42,20 +42,20 @@ impl SnapshotDirectories {
     }
 
     /// Returns the snapshot storage for the directory of the log `id`.
-    fn of(&self, id: LogId, store: StoreId) -> FileSnapshots {
-        let FileSnapshots { directory, io_thread, recycled, begun } = &self.first;
+    fn for_log(&self, id: LogId, store: StoreId) -> FileSnapshots {
+        let FileSnapshots { directory, io_thread, recycled, temporary_files_created } = &self.first;
         let directory = SnapshotDirectory::new(directory.root.clone(), Some(directory_name(id, store)));
         FileSnapshots {
             directory,
             io_thread: io_thread.clone(),
             recycled: recycled.clone(),
-            begun: begun.clone(),
+            temporary_files_created: temporary_files_created.clone(),
         }
     }
 }
 
 impl GroupSnapshots {
-    pub(super) fn of(shared: &SharedLog, id: LogId) -> Self {
+    pub(super) fn new(shared: &SharedLog, id: LogId) -> Self {
         Self {
             id,
             store: shared.store,
@@ -66,7 +66,7 @@ impl GroupSnapshots {
 
     fn files(&self) -> &FileSnapshots {
         lock(&self.directories.logs).insert(self.id);
-        self.files.get_or_init(|| Box::new(self.directories.of(self.id, self.store)))
+        self.files.get_or_init(|| Box::new(self.directories.for_log(self.id, self.store)))
     }
 }
 
@@ -84,7 +84,7 @@ impl SnapshotStorage for GroupSnapshots {
         if !lock(&self.directories.logs).contains(&self.id) {
             return Ok(None);
         }
-        self.directories.of(self.id, self.store).latest().await
+        self.directories.for_log(self.id, self.store).latest().await
     }
 }
 
@@ -95,16 +95,16 @@ pub(crate) fn directory_name(id: LogId, store: StoreId) -> String {
 
 /// Returns the log that owns the snapshot directory `name`, or `None` if the directory does not belong to `store`.
 fn owner(name: &str, store: StoreId) -> Option<LogId> {
-    let (_, of_log) = name.split_once('-')?;
-    let id = LogId::of_store(StoreId(u128::from_str_radix(of_log, 16).ok()?), store)?;
+    let (_, log_store) = name.split_once('-')?;
+    let id = LogId::of_store(StoreId(u128::from_str_radix(log_store, 16).ok()?), store)?;
     (id != LogId::FIRST && directory_name(id, store) == name).then_some(id)
 }
 
 /// Lists the snapshot directories, and deletes those that a crash left behind for removed logs. Returns the logs that have a directory
 /// but no batch: a snapshot may finish before the batch that creates its log is durable.
-pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
-    let root = &*shared.log.resources.folder;
-    let names = root.folder(DIRECTORY).and_then(|folder| folder.folders());
+pub(super) fn recover_directories(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
+    let root = &*shared.log.resources.directory;
+    let names = root.folder(DIRECTORY).and_then(|directory| directory.folders());
     let names = names.map_err(StorageError::io("cannot list", root.path().join(DIRECTORY)))?;
     let found: BTreeSet<LogId> = names.iter().filter_map(|name| owner(name, shared.store)).collect();
     let logs = shared.log.resources.shared.logs();
@@ -112,11 +112,11 @@ pub(super) fn find(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
         found.iter().filter(|id| logs.of_group(id.group).is_none() && id.number >= logs.removals());
     // Keep the newest log of each group.
     let unwritten: BTreeMap<GroupId, LogId> = unwritten.map(|id| (id.group, *id)).collect();
-    let (kept, removed): (BTreeSet<_>, _) =
+    let (live_logs, removed_logs): (BTreeSet<_>, _) =
         found.into_iter().partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
     drop(logs);
-    *lock(&shared.snapshot_directories.logs) = kept;
-    for name in removed.into_iter().map(|id| directory_name(id, shared.store)) {
+    *lock(&shared.snapshot_directories.logs) = live_logs;
+    for name in removed_logs.into_iter().map(|id| directory_name(id, shared.store)) {
         remove_directory(root, &name)
             .map_err(StorageError::io("cannot remove", root.path().join(DIRECTORY).join(name)))?;
     }
@@ -128,7 +128,7 @@ pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), Stor
     if !lock(&shared.snapshot_directories.logs).contains(&id) {
         return Ok(());
     }
-    snapshots::remove_leftovers_in(&*shared.snapshot_directories.of(id, shared.store).directory.open()?)
+    snapshots::remove_leftovers_in(&*shared.snapshot_directories.for_log(id, shared.store).directory.open()?)
 }
 
 /// Deletes the snapshots of a removed log in the background, then notifies `done`.
@@ -136,7 +136,7 @@ pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sende
     let name = id
         .filter(|id| lock(&shared.snapshot_directories.logs).remove(id))
         .map(|id| directory_name(id, shared.store));
-    let root = shared.log.resources.folder.clone();
+    let root = shared.log.resources.directory.clone();
     shared.log.resources.background.post(move || {
         if let Some(Err(error)) = name.map(|name| remove_directory(&*root, &name)) {
             tracing::warn!(%error, "cannot remove the snapshots of a removed group; the next start tries again");
@@ -148,9 +148,9 @@ pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sende
 
 fn remove_directory(root: &dyn Folder, name: &str) -> io::Result<()> {
     let parent = root.folder(DIRECTORY)?;
-    let folder = parent.folder(name)?;
-    folder.list()?.iter().try_for_each(|file| folder.remove(file))?;
+    let directory = parent.folder(name)?;
+    directory.list()?.iter().try_for_each(|file| directory.remove(file))?;
     // Sync the removals: if a crash undoes a log's removal, a later log may reuse this directory name.
-    folder.sync()?;
+    directory.sync()?;
     parent.remove_folder(name)
 }

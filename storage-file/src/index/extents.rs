@@ -1,5 +1,5 @@
 //! In-memory index from log indices to positions in segments. The index is sparse: it has one extent per [`EXTENT_BYTES_MAX`] of log, or
-//! per batch if batches are larger, not one per entry.
+//! per operation if operations are larger, not one per entry.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,7 +27,7 @@ pub(crate) struct Span {
 impl Span {
     /// Extends the span by `next` if the indices are consecutive and the result fits into an extent. Returns whether the span was
     /// extended.
-    pub(crate) fn join(&mut self, next: &Self) -> bool {
+    pub(crate) fn try_extend(&mut self, next: &Self) -> bool {
         let bytes = next.offset + u64::from(next.bytes) - self.offset;
         let follows = self.last < next.first && self.last.next() == next.first && bytes <= EXTENT_BYTES_MAX;
         if follows {
@@ -206,8 +206,8 @@ impl Extents {
             }
             let first = extent.first.max(range.start);
             let last = extent.last.min(range.end.prev());
-            let whole = first == extent.first && last == extent.last;
-            let record_bytes = if whole { extent.record_bytes } else { 0 };
+            let is_whole_extent = first == extent.first && last == extent.last;
+            let record_bytes = if is_whole_extent { extent.record_bytes } else { 0 };
             let part = Extent { first, last, record_bytes, ..extent.clone() };
             bytes = bytes.saturating_add(part.record_bytes_min());
             found.push(part);
@@ -216,7 +216,7 @@ impl Extents {
     }
 
     /// Returns the extents after the index `after` that lie in segments older than `segment`, until they cover `bytes_max` bytes.
-    pub(crate) fn before(&self, segment: u64, after: Index, bytes_max: u64) -> Vec<Extent> {
+    pub(crate) fn in_segments_before(&self, segment: u64, after: Index, bytes_max: u64) -> Vec<Extent> {
         let mut bytes = 0;
         let start = self.by_first.partition_point(|extent| extent.last <= after);
         let old = self.by_first.range(start..).filter(|extent| extent.segment.header.seq < segment);

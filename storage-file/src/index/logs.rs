@@ -69,7 +69,7 @@ impl Logs {
     }
 
     /// Applies the parts of a batch to the log summaries, and creates and removes logs.
-    pub(crate) fn summarize(&mut self, parts: &[Part]) {
+    pub(crate) fn apply_to_summaries(&mut self, parts: &[Part]) {
         for section in sections(parts) {
             let log = match section.first() {
                 Some(Part::Log(LogOp::Select(id))) => self.select(*id),
@@ -83,9 +83,9 @@ impl Logs {
         }
     }
 
-    /// Makes the entries of a batch visible to readers. Call after [`summarize`](Self::summarize). `body_at` is the offset of the batch
-    /// body in `segment`.
-    pub(crate) fn index(&mut self, parts: &[Part], body_at: u64, segment: &Arc<Segment>) {
+    /// Makes the entries of a batch visible to readers. Call after [`apply_to_summaries`](Self::apply_to_summaries).
+    /// `body_at` is the offset of the batch body in `segment`.
+    pub(crate) fn apply_to_index(&mut self, parts: &[Part], body_at: u64, segment: &Arc<Segment>) {
         for section in sections(parts) {
             let id =
                 if let Some(Part::Log(LogOp::Select(id))) = section.first() { *id } else { LogId::FIRST };
@@ -107,8 +107,8 @@ impl Logs {
     /// recreated within the segment.
     pub(crate) fn replay(&mut self, parts: &[Part], segment: &Arc<Segment>) {
         for section in sections(parts) {
-            self.summarize(section);
-            self.index(section, 0, segment);
+            self.apply_to_summaries(section);
+            self.apply_to_index(section, 0, segment);
         }
     }
 

@@ -54,9 +54,9 @@ pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64,
 
 /// Adds consecutive entries of one generation. Merges them into the last of `parts[first..]` if they directly follow that part.
 pub(crate) fn push_entries(parts: &mut Vec<Part>, first: usize, span: Span, generation: Generation) {
-    if let Some(Part::Entries(run, of_run)) = parts[first..].last_mut()
-        && *of_run == generation
-        && run.join(&span)
+    if let Some(Part::Entries(run, run_generation)) = parts[first..].last_mut()
+        && *run_generation == generation
+        && run.try_extend(&span)
     {
         return;
     }

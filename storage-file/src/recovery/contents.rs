@@ -40,7 +40,7 @@ pub(crate) struct Contents {
     pub(crate) tail: Tail,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// True if the last valid batches are an end marker.
+    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier batches as durable.
     pub(crate) has_end_marker: bool,
     /// Bytes before `end` that no later batch confirms as durable. Only kept for the last segment.
     pub(crate) unconfirmed: Vec<u8>,
@@ -49,11 +49,11 @@ pub(crate) struct Contents {
 impl Contents {
     /// Scans `segment`. `next` is the following segment, or `None` for the last segment.
     pub(crate) fn read(
-        folder: &dyn Folder,
+        directory: &dyn Folder,
         segment: &Segment,
         next: Option<&Segment>,
     ) -> Result<Self, StorageError> {
-        let mut scan = Scan::new(segment, folder)?;
+        let mut scan = Scan::new(segment, directory)?;
         if next.is_none() {
             scan.keep_unconfirmed()?;
         }
@@ -106,13 +106,19 @@ impl Contents {
 
     /// Returns the error for damage at `end`. `found` describes the fault, `proof` the evidence that the batch was acknowledged. `intact`
     /// is the last entry before the damage.
-    pub(crate) fn damage(&self, segment: &Segment, found: &str, proof: &str, intact: Index) -> StorageError {
-        let concerned = match self.salvaged {
+    pub(crate) fn damage_error(
+        &self,
+        segment: &Segment,
+        found: &str,
+        proof: &str,
+        intact: Index,
+    ) -> StorageError {
+        let affected_entries = match self.salvaged {
             Some((low, high)) => format!("the batch held at least entries {low} to {high}"),
             None => "the entries in the batch can no longer be identified".to_owned(),
         };
         let problem = format!(
-            "batch {}: {found}. It was acknowledged: {proof}; {concerned}; the log reached entry {intact} before it. Nothing \
+            "batch {}: {found}. It was acknowledged: {proof}; {affected_entries}; the log reached entry {intact} before it. Nothing \
              was changed; {REMEDY}",
             self.expected
         );

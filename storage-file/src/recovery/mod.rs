@@ -49,7 +49,8 @@ pub(crate) struct LastSegment {
     pub(crate) next_batch: u64,
     /// True if a torn batch follows `end`.
     pub(crate) is_torn: bool,
-    /// True if any batch in the segment has operations. If not, a crash may have torn off the segment's checkpoint.
+    /// True if any batch in the segment has operations. If not, a crash may have torn off the segment's checkpoint: the
+    /// first batch, which repeats all state except entries.
     pub(crate) has_operations: bool,
 }
 
@@ -64,33 +65,34 @@ pub(crate) fn threads() -> usize {
 /// Reads the log of `store`, `threads` segments at a time. `progress` is called with the number of bytes read. If older segments are
 /// missing and `snapshot` is given, the snapshot replaces them.
 pub(crate) fn recover(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     store: StoreId,
     threads: usize,
     snapshot: Option<&SnapshotMark>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<RecoveredLog, StorageError> {
-    let (segments, spares) = open_all(folder, store)?;
+    let (segments, spares) = open_all(directory, store)?;
     let mut logs = Logs::default();
     let mut warnings = Vec::new();
-    let mut end = None;
+    let mut last_segment = None;
     let pairs: Vec<_> = segments.iter().zip(segments.iter().skip(1).map(Some).chain([None])).collect();
     for group in pairs.chunks(threads.max(1)) {
-        for ((segment, next), contents) in group.iter().zip(read_in_parallel(folder, group)) {
+        for ((segment, next), contents) in group.iter().zip(read_in_parallel(directory, group)) {
             let mut contents = contents?;
             progress(contents.file_bytes);
             contents.replay(segment, &mut logs);
             let summary = &logs.first.summary;
             match next {
-                Some(next) => check_sealed(&contents, segment, next, summary)?,
-                None => end = Some(check_last(contents, segment, summary, &mut warnings)?),
+                Some(next) => check_finished(&contents, segment, next, summary)?,
+                None => last_segment = Some(check_last(contents, segment, summary, &mut warnings)?),
             }
         }
     }
-    let Some(last) = end else {
-        return Err(missing(folder, 1, "the directory holds an identity but no segment"));
+    let Some(last) = last_segment else {
+        return Err(missing_segment_error(directory, 1, "the directory holds an identity but no segment"));
     };
     let (first, needed) = (segments[0].header.seq, last.oldest_needed);
+    // If needed segments are missing, the snapshot replaces them. It covers only group 0, so it cannot repair a shared log.
     if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {
         for op in
             [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
@@ -100,7 +102,7 @@ pub(crate) fn recover(
         }
     } else if first > needed {
         let problem = format!("it is missing, though segment {:016x} needs it", last.segment.header.seq);
-        return Err(missing(folder, first - 1, &problem));
+        return Err(missing_segment_error(directory, first - 1, &problem));
     }
     Ok(RecoveredLog { logs, segments: segments.into(), spares, last, warnings })
 }
@@ -109,8 +111,8 @@ pub(crate) fn recover(
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
 
 /// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on a new thread.
-fn read_in_parallel(folder: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, StorageError>> {
-    let read = |(segment, next): Pair<'_>| Contents::read(folder, segment, next.map(|next| &**next));
+fn read_in_parallel(directory: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, StorageError>> {
+    let read = |(segment, next): Pair<'_>| Contents::read(directory, segment, next.map(|next| &**next));
     let Some((last, others)) = group.split_last() else { return Vec::new() };
     thread::scope(|scope| {
         let started = others.iter().map(|pair| {
@@ -119,37 +121,37 @@ fn read_in_parallel(folder: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Conte
         });
         let started: Vec<_> = started.collect();
         let last = read(*last);
-        let ended = started.into_iter().map(|(pair, thread)| match thread.map(ScopedJoinHandle::join) {
+        let results = started.into_iter().map(|(pair, thread)| match thread.map(ScopedJoinHandle::join) {
             Ok(Ok(contents)) => contents,
             Ok(Err(panic)) => resume_unwind(panic),
             // No thread could be spawned, so read on this thread.
             Err(_) => read(*pair),
         });
-        ended.chain([last]).collect()
+        results.chain([last]).collect()
     })
 }
 
 /// Opens all segment files. Returns the segments in use, oldest first, and the numbers of the spares after them.
-fn open_all(folder: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, Vec<u64>), StorageError> {
+fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, Vec<u64>), StorageError> {
     let mut segments: Vec<Arc<Segment>> = Vec::new();
     let mut spares = Vec::new();
-    let mut before: Option<u64> = None;
-    for seq in list(folder)? {
-        if before.is_some_and(|before| before + 1 != seq) {
-            return Err(missing(
-                folder,
+    let mut previous_seq: Option<u64> = None;
+    for seq in list(directory)? {
+        if previous_seq.is_some_and(|previous_seq| previous_seq + 1 != seq) {
+            return Err(missing_segment_error(
+                directory,
                 seq - 1,
                 &format!("it is missing, though segment {seq:016x} exists"),
             ));
         }
-        before = Some(seq);
-        let Some(segment) = Segment::open(folder, seq)? else {
+        previous_seq = Some(seq);
+        let Some(segment) = Segment::open(directory, seq)? else {
             spares.push(seq);
             continue;
         };
         if let Some(blank) = spares.first() {
-            return Err(missing(
-                folder,
+            return Err(missing_segment_error(
+                directory,
                 *blank,
                 &format!("it is empty, though segment {seq:016x} follows it"),
             ));
@@ -177,22 +179,22 @@ pub(crate) fn close_older<'a>(segments: impl DoubleEndedIterator<Item = &'a Arc<
 }
 
 /// Returns the numbers of all segment files, in ascending order.
-pub(crate) fn list(folder: &dyn Folder) -> Result<Vec<u64>, StorageError> {
-    let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
+pub(crate) fn list(directory: &dyn Folder) -> Result<Vec<u64>, StorageError> {
+    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
     let mut seqs: Vec<u64> = names.iter().filter_map(|name| segment::seq_of(name)).collect();
     seqs.sort_unstable();
     Ok(seqs)
 }
 
 /// Returns the error for the missing or empty segment `seq`.
-fn missing(folder: &dyn Folder, seq: u64, problem: &str) -> StorageError {
-    let file = folder.path().join(segment::file_name(seq));
+fn missing_segment_error(directory: &dyn Folder, seq: u64, problem: &str) -> StorageError {
+    let file = directory.path().join(segment::file_name(seq));
     let problem = format!("{problem}, so entries are missing. Nothing was changed; {REMEDY}");
     StorageError::Corrupt { file, offset: 0, problem }
 }
 
 /// Verifies a segment other than the last. Such a segment was synced before `next` was started, so any fault in it is damage.
-fn check_sealed(
+fn check_finished(
     contents: &Contents,
     segment: &Segment,
     next: &Segment,
@@ -200,14 +202,14 @@ fn check_sealed(
 ) -> Result<(), StorageError> {
     let proof = format!("segment {:016x} was started after it", next.header.seq);
     if let Some(problem) = &contents.problem {
-        return Err(contents.damage(segment, problem, &proof, summary.last()));
+        return Err(contents.damage_error(segment, problem, &proof, summary.last()));
     }
     let follows = contents.end == next.header.prev_end
         && contents.expected == next.header.prev_last_batch.saturating_add(1);
     if follows {
         return Ok(());
     }
-    Err(contents.damage(segment, "the next segment does not follow this one", &proof, summary.last()))
+    Err(contents.damage_error(segment, "the next segment does not follow this one", &proof, summary.last()))
 }
 
 /// Decides whether the last segment ends cleanly, is torn, or is damaged.
@@ -218,16 +220,16 @@ fn check_last(
     warnings: &mut Vec<String>,
 ) -> Result<LastSegment, StorageError> {
     let problem = contents.problem.take().unwrap_or_default();
-    let damage = |found: &str, proof: &str| Err(contents.damage(segment, found, proof, summary.last()));
-    let short = format!("the file is {} bytes long", contents.file_bytes);
+    let damage = |found: &str, proof: &str| Err(contents.damage_error(segment, found, proof, summary.last()));
+    let length_problem = format!("the file is {} bytes long", contents.file_bytes);
     if contents.file_bytes < segment.header.prepared_bytes {
         let proof = format!("it was allocated with {} bytes", segment.header.prepared_bytes);
-        return damage(&short, &proof);
+        return damage(&length_problem, &proof);
     }
     let tail = &contents.tail;
     let stated_bytes = u64::from(contents.file_pages.max(tail.file_pages)) * batch::PAGE_BYTES;
     if contents.file_bytes < stated_bytes {
-        return damage(&short, &format!("a batch records a length of {stated_bytes} bytes"));
+        return damage(&length_problem, &format!("a batch records a length of {stated_bytes} bytes"));
     }
     let mut proof = tail.proof;
     if mutated("file/corrupt-middle-truncated") {
@@ -272,6 +274,7 @@ fn unclean_shutdown_warning(
              was never acknowledged ({problem}); the log ends at entry {last}"
         ));
     }
+    // An end marker is 2 empty batches that an idle or closing log writes to confirm all earlier batches as durable.
     // After the end marker of a closed log, the file can only hold stale data. After an idle end marker, every acknowledged batch would
     // have left a trace. After any other batch, the disk may have lost an acknowledged batch.
     let is_clean = contents.is_closed || (contents.has_end_marker && tail.is_blank);

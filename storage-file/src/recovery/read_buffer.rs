@@ -23,8 +23,8 @@ pub(crate) struct ReadBuffer<'a> {
 }
 
 impl<'a> ReadBuffer<'a> {
-    pub(crate) fn new(segment: &'a Segment, folder: &dyn Folder) -> Result<Self, StorageError> {
-        let opened = segment.file(folder).and_then(|file| Ok((file.size()?, file)));
+    pub(crate) fn new(segment: &'a Segment, directory: &dyn Folder) -> Result<Self, StorageError> {
+        let opened = segment.file(directory).and_then(|file| Ok((file.size()?, file)));
         let (file_bytes, file) = opened.map_err(StorageError::io("cannot read", &segment.path))?;
         Ok(Self { segment, file, file_bytes, start: 0, buffer: Vec::new(), filled: 0 })
     }
@@ -51,21 +51,25 @@ impl<'a> ReadBuffer<'a> {
 
     /// Moves the buffer to `offset` and fills it with at least `wanted` bytes. Bytes that are already buffered are not read again.
     fn advance(&mut self, offset: u64, wanted: usize) -> Result<(), StorageError> {
-        let kept = match offset.checked_sub(self.start).and_then(|passed| usize::try_from(passed).ok()) {
-            Some(passed) if passed < self.filled => {
-                self.buffer.copy_within(passed..self.filled, 0);
-                self.filled - passed
+        let retained_bytes = match offset
+            .checked_sub(self.start)
+            .and_then(|skipped_bytes| usize::try_from(skipped_bytes).ok())
+        {
+            Some(skipped_bytes) if skipped_bytes < self.filled => {
+                self.buffer.copy_within(skipped_bytes..self.filled, 0);
+                self.filled - skipped_bytes
             }
             _ => 0,
         };
-        (self.start, self.filled) = (offset, kept);
+        (self.start, self.filled) = (offset, retained_bytes);
         let remaining = usize::try_from(self.file_bytes - offset).unwrap_or(usize::MAX);
         let capacity = READ_BYTES.max(wanted).min(remaining);
         if self.buffer.len() < capacity {
             self.buffer.resize(capacity, 0);
         }
         let capacity = self.buffer.len().min(remaining);
-        let read = self.file.read_at(&mut self.buffer[kept..capacity], offset + kept as u64);
+        let read =
+            self.file.read_at(&mut self.buffer[retained_bytes..capacity], offset + retained_bytes as u64);
         read.map_err(StorageError::io("cannot read", &self.segment.path))?;
         self.filled = capacity;
         Ok(())

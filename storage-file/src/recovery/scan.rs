@@ -60,7 +60,7 @@ pub(crate) struct Scan<'a> {
     segments_needed: u32,
     /// True if the last valid batch closed the log.
     pub(crate) is_closed: bool,
-    /// True if the last valid batches are an end marker.
+    /// True if the last valid batches are an end marker: 2 empty batches that confirm all earlier batches as durable.
     pub(crate) has_end_marker: bool,
     /// Number of consecutive batches without operations before `offset`.
     empty_batches: u64,
@@ -69,11 +69,11 @@ pub(crate) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(crate) fn new(segment: &'a Segment, folder: &dyn Folder) -> Result<Self, StorageError> {
+    pub(crate) fn new(segment: &'a Segment, directory: &dyn Folder) -> Result<Self, StorageError> {
         let (expected, prev_checksum) = (segment.header.first_batch, segment.checksum);
         Ok(Self {
             segment,
-            buffer: ReadBuffer::new(segment, folder)?,
+            buffer: ReadBuffer::new(segment, directory)?,
             offset: segment::HEADER_BYTES,
             expected,
             prev_checksum,
@@ -206,7 +206,7 @@ impl<'a> Scan<'a> {
     pub(crate) fn tail(&mut self) -> Result<Tail, StorageError> {
         let mut tail = Tail::blank(self.expected);
         let (seed, file_bytes, mut from) = (self.segment.seed, self.file_bytes(), self.offset);
-        let beyond = self.expected.saturating_add(file_bytes / HEADER_BYTES as u64);
+        let batch_number_limit = self.expected.saturating_add(file_bytes / HEADER_BYTES as u64);
         while from < file_bytes {
             let chunk = self.buffer.at(from, READ_BYTES)?;
             let is_end = from + chunk.len() as u64 == file_bytes;
@@ -216,12 +216,12 @@ impl<'a> Scan<'a> {
             }
             tail.is_blank = false;
             // A header that begins near the end of this chunk is found with the next chunk.
-            let looked = if is_end { chunk.len() } else { chunk.len() - HEADER_BYTES };
-            for at in (0..looked).step_by(ALIGNMENT as usize) {
+            let scanned_bytes = if is_end { chunk.len() } else { chunk.len() - HEADER_BYTES };
+            for at in (0..scanned_bytes).step_by(ALIGNMENT as usize) {
                 let offset = from + at as u64;
                 // A number higher than the file could hold shows that the bytes only look like a header.
-                let Some((header, _)) =
-                    BatchHeader::decode(&chunk[at..], seed, offset).filter(|(header, _)| header.seq < beyond)
+                let Some((header, _)) = BatchHeader::decode(&chunk[at..], seed, offset)
+                    .filter(|(header, _)| header.seq < batch_number_limit)
                 else {
                     continue;
                 };
@@ -232,7 +232,7 @@ impl<'a> Scan<'a> {
                     tail.proof.get_or_insert(offset);
                 }
             }
-            from += looked as u64;
+            from += scanned_bytes as u64;
         }
         Ok(tail)
     }

@@ -42,7 +42,7 @@ impl Folder for SimulatedFolder {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut id = 0;
         self.change(|state| {
-            if state.names(&self.path).now.contains_key(name) {
+            if state.names(&self.path).current.contains_key(name) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             id = state.files.len();
@@ -90,13 +90,13 @@ impl Folder for SimulatedFolder {
     fn folders(&self) -> io::Result<Vec<String>> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        let within = state.folders.keys().filter(|path| path.parent() == Some(&self.path));
+        let within = state.directories.keys().filter(|path| path.parent() == Some(&self.path));
         Ok(within.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
     }
 
     fn remove_folder(&self, name: &str) -> io::Result<()> {
         self.disk.operate(self.restarts, Operation::Name, |state| {
-            state.folders.remove(&self.path.join(name));
+            state.directories.remove(&self.path.join(name));
             Ok(())
         })
     }
@@ -157,13 +157,13 @@ impl File for SimulatedFile {
     fn size(&self) -> io::Result<u64> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        Ok(state.files[self.file].now.len() as u64)
+        Ok(state.files[self.file].current.len() as u64)
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        let from = state.files[self.file].now.get(offset as usize..).unwrap_or_default();
+        let from = state.files[self.file].current.get(offset as usize..).unwrap_or_default();
         into.copy_from_slice(from.get(..into.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }

@@ -33,7 +33,7 @@ pub struct SimulatedDisk {
 #[derive(Default)]
 struct State {
     files: Vec<Contents>,
-    folders: BTreeMap<PathBuf, Names>,
+    directories: BTreeMap<PathBuf, Names>,
     locks: BTreeMap<PathBuf, u64>,
     /// Number of crashes and kills so far. Handles opened before the latest restart are invalid.
     restarts: u64,
@@ -81,7 +81,7 @@ impl SimulatedDisk {
     pub fn folder(&self, path: impl AsRef<Path>) -> Arc<dyn Folder> {
         let path = path.as_ref().to_owned();
         let mut state = self.state();
-        state.folders.entry(path.clone()).or_default();
+        state.directories.entry(path.clone()).or_default();
         Arc::new(SimulatedFolder { path, restarts: state.restarts, disk: self.clone() })
     }
 
@@ -108,7 +108,7 @@ impl SimulatedDisk {
         for file in &mut state.files {
             file.crash(&mut state.prng);
         }
-        for names in state.folders.values_mut() {
+        for names in state.directories.values_mut() {
             names.crash(&mut state.prng, state.volume.renumbers);
         }
         state.restart();
@@ -125,7 +125,7 @@ impl SimulatedDisk {
         let state = self.state();
         let forked = State {
             files: state.files.clone(),
-            folders: state.folders.clone(),
+            directories: state.directories.clone(),
             prng: Prng(seed),
             has_power: true,
             volume: state.volume,
@@ -139,30 +139,30 @@ impl SimulatedDisk {
     pub fn copied(&self, seed: u64) -> Self {
         let copy = self.fork(seed);
         let mut state = copy.state();
-        let others = state.files.len();
-        let copies: Vec<Contents> = state.files.iter().map(|file| Contents::durable(&file.now)).collect();
+        let original_count = state.files.len();
+        let copies: Vec<Contents> = state.files.iter().map(|file| Contents::durable(&file.current)).collect();
         state.files.extend(copies);
-        for names in state.folders.values_mut() {
-            names.renumber(|file| file + others);
+        for names in state.directories.values_mut() {
+            names.renumber(|file| file + original_count);
         }
         drop(state);
         copy
     }
 
     /// Returns the names in a directory, in ascending order.
-    pub fn names(&self, folder: impl AsRef<Path>) -> Vec<String> {
+    pub fn names(&self, directory: impl AsRef<Path>) -> Vec<String> {
         let state = self.state();
         state
-            .folders
-            .get(folder.as_ref())
-            .map(|names| names.now.keys().cloned().collect())
+            .directories
+            .get(directory.as_ref())
+            .map(|names| names.current.keys().cloned().collect())
             .unwrap_or_default()
     }
 
     /// Returns the content of a file, or `None` if the file is missing.
     pub fn bytes(&self, file: impl AsRef<Path>) -> Option<Vec<u8>> {
         let state = self.state();
-        Some(state.files[state.find(file.as_ref())?].now.clone())
+        Some(state.files[state.find(file.as_ref())?].current.clone())
     }
 
     /// Returns the total number of bytes ever written to a file.
@@ -176,8 +176,8 @@ impl SimulatedDisk {
         let mut state = self.state();
         if let Some(id) = state.find(file.as_ref()) {
             let contents = &mut state.files[id];
-            how(&mut contents.now);
-            contents.durable.clone_from(&contents.now);
+            how(&mut contents.current);
+            contents.durable.clone_from(&contents.current);
             contents.unsynced.clear();
         }
     }
@@ -250,10 +250,10 @@ impl State {
 
     fn find(&self, path: &Path) -> Option<usize> {
         let name = path.file_name()?.to_str()?;
-        self.folders.get(path.parent()?)?.now.get(name).copied()
+        self.directories.get(path.parent()?)?.current.get(name).copied()
     }
 
-    fn names(&mut self, folder: &Path) -> &mut Names {
-        self.folders.entry(folder.to_owned()).or_default()
+    fn names(&mut self, directory: &Path) -> &mut Names {
+        self.directories.entry(directory.to_owned()).or_default()
     }
 }

@@ -7,7 +7,7 @@ use consensus_api::Prng;
 /// Entries of a simulated directory. Each name maps to a file's position in the disk's file table.
 #[derive(Clone, Default)]
 pub(super) struct Names {
-    pub(super) now: BTreeMap<String, usize>,
+    pub(super) current: BTreeMap<String, usize>,
     durable: BTreeMap<String, usize>,
     unsynced: Vec<NameChange>,
 }
@@ -21,18 +21,18 @@ pub(super) enum NameChange {
 
 impl Names {
     pub(super) fn change(&mut self, change: NameChange) {
-        change.apply(&mut self.now);
+        change.apply(&mut self.current);
         self.unsynced.push(change);
     }
 
     pub(super) fn sync(&mut self) {
         self.unsynced.clear();
-        self.durable.clone_from(&self.now);
+        self.durable.clone_from(&self.current);
     }
 
     /// Maps every file to a new number, and makes all names durable.
     pub(super) fn renumber(&mut self, other: impl Fn(usize) -> usize) {
-        self.now.values_mut().for_each(|file| *file = other(*file));
+        self.current.values_mut().for_each(|file| *file = other(*file));
         self.sync();
     }
 
@@ -47,7 +47,7 @@ impl Names {
                 self.durable.remove(name);
             }
         }
-        self.now.clone_from(&self.durable);
+        self.current.clone_from(&self.durable);
     }
 }
 

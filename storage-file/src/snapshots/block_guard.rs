@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind::NotADirectory, ErrorKind::NotFound};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::disk::frees_in_place;
+use crate::disk::freeing_stalls_syncs;
 
 /// Number of bytes freed between 2 syncs.
 const STEP_BYTES: u64 = 16 << 20;
@@ -22,7 +22,7 @@ impl BlockGuard {
     /// from steps.
     pub(super) fn acquire(path: &Path) -> io::Result<Option<Self>> {
         match fs::metadata(path) {
-            Ok(found) if found.len() > STEP_BYTES && frees_in_place(path)? => {}
+            Ok(found) if found.len() > STEP_BYTES && freeing_stalls_syncs(path)? => {}
             Err(error) if !matches!(error.kind(), NotFound | NotADirectory) => return Err(error),
             _ => return Ok(None),
         }
@@ -65,7 +65,7 @@ mod tests {
     use crate::FileLog;
 
     /// Writes a snapshot larger than one step. Returns its open file, whose length the test can query after the file is unlinked.
-    fn write(snapshots: &dyn SnapshotStorage, folder: &Path, index: u64) -> File {
+    fn write(snapshots: &dyn SnapshotStorage, directory: &Path, index: u64) -> File {
         let membership = Membership::of_voters([NodeId(1)]).unwrap();
         let mark = SnapshotMark { index: Index(index), generation: Generation::ZERO, membership };
         let mut writer = block_on(snapshots.begin(&mark)).unwrap();
@@ -73,30 +73,33 @@ mod tests {
             block_on(writer.append(Bytes::from(vec![7; 1 << 20]))).unwrap();
         }
         block_on(writer.finish()).unwrap();
-        File::open(folder.join(format!("snapshots/{index:016x}.snap"))).unwrap()
+        File::open(directory.join(format!("snapshots/{index:016x}.snap"))).unwrap()
     }
 
     #[test]
     fn replaced_snapshot_without_readers_or_links_is_freed() {
-        let folder = tempfile::tempdir().unwrap();
-        let (folder, log) = (folder.path(), FileLog::open(folder.path()).unwrap());
-        if !frees_in_place(folder).unwrap() {
-            return eprintln!("skipped: the file system of {} frees files by itself", folder.display());
+        let directory = tempfile::tempdir().unwrap();
+        let (directory, log) = (directory.path(), FileLog::open(directory.path()).unwrap());
+        if !freeing_stalls_syncs(directory).unwrap() {
+            return eprintln!(
+                "skipped: the file system of {} frees files in the background",
+                directory.display()
+            );
         }
         let snapshots = log.snapshots();
         let len = |file: &File| file.metadata().unwrap().len();
 
-        let (unread, read) = (write(&*snapshots, folder, 1), write(&*snapshots, folder, 2));
+        let (unread, read) = (write(&*snapshots, directory, 1), write(&*snapshots, directory, 2));
         assert_eq!(len(&unread), 0);
 
         let [first, second] = [(); 2].map(|()| block_on(snapshots.latest()).unwrap().unwrap());
-        let linked = write(&*snapshots, folder, 3);
+        let linked = write(&*snapshots, directory, 3);
         drop(first);
         assert_eq!(block_on(second.read_at(STEP_BYTES, 1)).unwrap(), [7][..]);
         drop(second);
 
-        fs::hard_link(folder.join("snapshots/0000000000000003.snap"), folder.join("kept")).unwrap();
-        write(&*snapshots, folder, 4);
+        fs::hard_link(directory.join("snapshots/0000000000000003.snap"), directory.join("kept")).unwrap();
+        write(&*snapshots, directory, 4);
         assert_eq!(len(&read), 0);
         assert!(len(&linked) > STEP_BYTES);
     }

@@ -15,34 +15,34 @@ pub(crate) struct SnapshotDirectory {
     /// The data directory.
     pub(crate) root: Arc<dyn Folder>,
     /// Name of the group's subdirectory, or `None` for group 0.
-    of_group: Option<String>,
+    group_name: Option<String>,
     /// The subdirectory, cached once its name is durable. Opening it takes 2 syncs, as many as writing a small snapshot.
     opened: Arc<OnceLock<Arc<dyn Folder>>>,
 }
 
 impl SnapshotDirectory {
-    pub(crate) fn new(root: Arc<dyn Folder>, of_group: Option<String>) -> Self {
-        Self { root, of_group, opened: Arc::default() }
+    pub(crate) fn new(root: Arc<dyn Folder>, group_name: Option<String>) -> Self {
+        Self { root, group_name, opened: Arc::default() }
     }
 
     /// Opens the directory, and creates it durably if it is missing.
     pub(crate) fn open(&self) -> Result<Arc<dyn Folder>, StorageError> {
-        let Some(name) = &self.of_group else { return folder(&*self.root) };
+        let Some(name) = &self.group_name else { return open_group_0_directory(&*self.root) };
         if let Some(opened) = self.opened.get().filter(|opened| opened.list().is_ok()) {
             return Ok(opened.clone());
         }
-        let opened = within(&*folder(&*self.root)?, name)?;
+        let opened = open_subdirectory(&*open_group_0_directory(&*self.root)?, name)?;
         self.opened.get_or_init(|| opened.clone());
         Ok(opened)
     }
 }
 
 /// Opens the snapshot directory of group 0, and creates it durably if it is missing.
-pub(super) fn folder(root: &dyn Folder) -> Result<Arc<dyn Folder>, StorageError> {
-    within(root, DIRECTORY)
+pub(super) fn open_group_0_directory(root: &dyn Folder) -> Result<Arc<dyn Folder>, StorageError> {
+    open_subdirectory(root, DIRECTORY)
 }
 
-fn within(parent: &dyn Folder, name: &str) -> Result<Arc<dyn Folder>, StorageError> {
+fn open_subdirectory(parent: &dyn Folder, name: &str) -> Result<Arc<dyn Folder>, StorageError> {
     parent.folder(name).map_err(StorageError::io("cannot create the directory", parent.path().join(name)))
 }
 

@@ -41,7 +41,7 @@ pub(crate) struct UnfinishedFile {
     recycled: Arc<Recycled>,
     salt: u64,
     /// Buffered bytes that do not fill a block yet.
-    rest: Vec<u8>,
+    buffered: Vec<u8>,
     blocks: u64,
     end: u64,
     synced: u64,
@@ -49,12 +49,12 @@ pub(crate) struct UnfinishedFile {
 
 impl UnfinishedFile {
     pub(crate) fn create(
-        folder: &dyn Folder,
+        directory: &dyn Folder,
         name: &str,
         mark: &SnapshotMark,
         recycled: &Arc<Recycled>,
     ) -> io::Result<Self> {
-        let salt = folder.random()? as u64;
+        let salt = directory.random()? as u64;
         let membership = mark.membership.encode();
         let mut header = Vec::with_capacity(HEADER_BYTES + membership.len());
         header.put_slice(&MAGIC);
@@ -70,22 +70,22 @@ impl UnfinishedFile {
         let checksum = checksum(0, FORMAT_VERSION.into(), &header[16..]);
         header[12..16].copy_from_slice(&checksum.to_le_bytes());
         let recycled = recycled.clone();
-        let file = recycled.retry_when_full(|| folder.create(name))?;
+        let file = recycled.retry_when_full(|| directory.create(name))?;
         recycled.retry_when_full(|| file.write_at(&header, 0))?;
         let end = header.len() as u64;
-        Ok(Self { file, recycled, salt, rest: Vec::new(), blocks: 0, end, synced: 0 })
+        Ok(Self { file, recycled, salt, buffered: Vec::new(), blocks: 0, end, synced: 0 })
     }
 
     /// Reopens the partial file `name`, and truncates it before its first incomplete or damaged block. `len` is the length of the
     /// complete snapshot. Returns `None` if the file is missing or belongs to another snapshot.
     pub(crate) fn resume(
-        folder: &dyn Folder,
+        directory: &dyn Folder,
         name: &str,
         mark: &SnapshotMark,
         len: u64,
         recycled: &Arc<Recycled>,
     ) -> io::Result<Option<Self>> {
-        let file = match folder.open(name) {
+        let file = match directory.open(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened?,
         };
@@ -94,8 +94,8 @@ impl UnfinishedFile {
         file.read_at(&mut head, 0)?;
         let header = decode_header(&head).and_then(Result::ok).filter(|(found, ..)| found == mark);
         let Some((_, salt, mut end)) = header else { return Ok(None) };
-        let (mut rest, mut blocks) = (Vec::new(), 0);
-        while rest.is_empty() {
+        let (mut buffered, mut blocks) = (Vec::new(), 0);
+        while buffered.is_empty() {
             let bytes = (len - blocks * BLOCK_BYTES as u64).min(BLOCK_BYTES as u64) as usize;
             let next = end + (BLOCK_HEADER_BYTES + bytes) as u64;
             if bytes == 0 || next > size {
@@ -103,24 +103,24 @@ impl UnfinishedFile {
             }
             match read_block(&*file, end, salt, blocks, bytes)? {
                 Some(_) if bytes == BLOCK_BYTES => (blocks, end) = (blocks + 1, next),
-                Some(last) => rest = last.to_vec(), // the short last block is rewritten by `finish`
+                Some(last) => buffered = last.to_vec(), // the short last block is rewritten by `finish`
                 None => break,
             }
         }
         file.set_size(end)?;
-        Ok(Some(Self { file, recycled: recycled.clone(), salt, rest, blocks, end, synced: 0 }))
+        Ok(Some(Self { file, recycled: recycled.clone(), salt, buffered, blocks, end, synced: 0 }))
     }
 
     pub(crate) fn len(&self) -> u64 {
-        self.blocks * BLOCK_BYTES as u64 + self.rest.len() as u64
+        self.blocks * BLOCK_BYTES as u64 + self.buffered.len() as u64
     }
 
     pub(crate) fn append(&mut self, mut chunk: &[u8]) -> io::Result<()> {
         while !chunk.is_empty() {
-            let (fits, left) = chunk.split_at(chunk.len().min(BLOCK_BYTES - self.rest.len()));
-            self.rest.extend_from_slice(fits);
+            let (fits, left) = chunk.split_at(chunk.len().min(BLOCK_BYTES - self.buffered.len()));
+            self.buffered.extend_from_slice(fits);
             chunk = left;
-            if self.rest.len() == BLOCK_BYTES {
+            if self.buffered.len() == BLOCK_BYTES {
                 self.write_block()?;
             }
         }
@@ -128,10 +128,10 @@ impl UnfinishedFile {
     }
 
     fn write_block(&mut self) -> io::Result<()> {
-        let mut block = Vec::with_capacity(BLOCK_HEADER_BYTES + self.rest.len());
-        block.put_u32_le(self.rest.len() as u32);
-        block.put_u32_le(checksum(self.salt, self.blocks, &self.rest));
-        block.append(&mut self.rest);
+        let mut block = Vec::with_capacity(BLOCK_HEADER_BYTES + self.buffered.len());
+        block.put_u32_le(self.buffered.len() as u32);
+        block.put_u32_le(checksum(self.salt, self.blocks, &self.buffered));
+        block.append(&mut self.buffered);
         self.recycled.retry_when_full(|| self.file.write_at(&block, self.end))?;
         self.end += block.len() as u64;
         self.blocks += 1;
@@ -145,7 +145,7 @@ impl UnfinishedFile {
     /// Writes the last block and the footer, and syncs the file.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         let len = self.len();
-        if !self.rest.is_empty() {
+        if !self.buffered.is_empty() {
             self.write_block()?;
         }
         let mut footer = Vec::with_capacity(FOOTER_BYTES);
@@ -182,9 +182,9 @@ pub(crate) struct FinishedFile {
 }
 
 impl FinishedFile {
-    pub(crate) fn open(folder: &dyn Folder, name: &str) -> Result<Self, StorageError> {
-        let path = folder.path().join(name);
-        let file = folder.open(name).map_err(StorageError::io("cannot open", &path))?;
+    pub(crate) fn open(directory: &dyn Folder, name: &str) -> Result<Self, StorageError> {
+        let path = directory.path().join(name);
+        let file = directory.open(name).map_err(StorageError::io("cannot open", &path))?;
         let size = file.size().map_err(StorageError::io("cannot read", &path))?;
         let read = |at: u64, bytes: u64| {
             let mut into = vec![0; bytes as usize];
@@ -222,13 +222,13 @@ impl FinishedFile {
             return Ok(Bytes::new());
         }
         let number = offset / BLOCK_BYTES as u64;
-        let before = number * BLOCK_BYTES as u64;
+        let block_start = number * BLOCK_BYTES as u64;
         let at = self.start + number * (BLOCK_BYTES + BLOCK_HEADER_BYTES) as u64;
-        let len = (self.len - before).min(BLOCK_BYTES as u64) as usize;
+        let len = (self.len - block_start).min(BLOCK_BYTES as u64) as usize;
         let block = read_block(&*self.file, at, self.salt, number, len);
         let block = block.map_err(StorageError::io("cannot read", &self.path))?;
         let block = block.ok_or_else(|| damaged(self.path.clone(), at, "a block is invalid"))?;
-        let from = (offset - before) as usize;
+        let from = (offset - block_start) as usize;
         Ok(block.slice(from..len.min(from.saturating_add(bytes_max.max(1)))))
     }
 }

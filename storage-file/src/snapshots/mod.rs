@@ -38,7 +38,7 @@ use crate::format::segment::UNFINISHED;
 use crate::io_thread::IoThread;
 use crate::mutex::lock;
 use crate::snapshots::block_guard::BlockGuard;
-use crate::snapshots::directory::folder;
+use crate::snapshots::directory::open_group_0_directory;
 pub(crate) use crate::snapshots::directory::{DIRECTORY, SnapshotDirectory};
 use crate::snapshots::file::{FinishedFile, UnfinishedFile};
 use crate::write::recycled::Recycled;
@@ -52,7 +52,7 @@ pub struct FileSnapshots {
     pub(crate) io_thread: IoThread,
     pub(crate) recycled: Arc<Recycled>,
     /// Counter that gives temporary files unique names. Shared by all handles of a log.
-    pub(crate) begun: Arc<AtomicU64>,
+    pub(crate) temporary_files_created: Arc<AtomicU64>,
 }
 
 impl FileSnapshots {
@@ -77,7 +77,7 @@ impl fmt::Debug for FileSnapshots {
     }
 }
 
-fn name(index: u64) -> String {
+fn file_name(index: u64) -> String {
     format!("{index:016x}.snap")
 }
 
@@ -86,8 +86,8 @@ fn index_of(name: &str) -> Option<u64> {
 }
 
 /// Returns the log indices of the finished snapshots, in ascending order.
-fn finished(folder: &dyn Folder) -> io::Result<Vec<u64>> {
-    let mut indices: Vec<u64> = folder.list()?.iter().filter_map(|name| index_of(name)).collect();
+fn finished_indices(directory: &dyn Folder) -> io::Result<Vec<u64>> {
+    let mut indices: Vec<u64> = directory.list()?.iter().filter_map(|name| index_of(name)).collect();
     indices.sort_unstable();
     Ok(indices)
 }
@@ -98,43 +98,43 @@ fn partial_name(incoming: &IncomingSnapshot) -> String {
 }
 
 /// Removes the partly received snapshots for which `is_kept` returns `false`.
-fn remove_partial(folder: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::Result<()> {
-    let names = folder.list()?.into_iter().filter(|name| name.ends_with(PARTIAL));
-    names.filter(|name| !is_kept(name)).try_for_each(|name| folder.remove(&name))
+fn remove_partial(directory: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::Result<()> {
+    let names = directory.list()?.into_iter().filter(|name| name.ends_with(PARTIAL));
+    names.filter(|name| !is_kept(name)).try_for_each(|name| directory.remove(&name))
 }
 
 /// Removes all finished snapshots but the newest, and partly received snapshots that are not newer. Open readers and writers are not
 /// affected.
-fn remove_obsolete(folder: &dyn Folder) -> io::Result<()> {
-    let mut indices = finished(folder)?;
-    let Some(newest) = indices.pop().map(name) else { return Ok(()) };
-    for older in indices.into_iter().map(name) {
+fn remove_obsolete(directory: &dyn Folder) -> io::Result<()> {
+    let mut indices = finished_indices(directory)?;
+    let Some(newest) = indices.pop().map(file_name) else { return Ok(()) };
+    for older in indices.into_iter().map(file_name) {
         // Without the guard the kernel frees the whole file at once, which only delays the log.
-        let _guard = BlockGuard::acquire(&folder.path().join(&older));
-        folder.remove(&older)?;
+        let _guard = BlockGuard::acquire(&directory.path().join(&older));
+        directory.remove(&older)?;
     }
-    remove_partial(folder, |name| *name > *newest)
+    remove_partial(directory, |name| *name > *newest)
 }
 
 /// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes the finished snapshots durable.
 pub(crate) fn remove_leftovers(parent: &dyn Folder) -> Result<(), StorageError> {
-    remove_leftovers_in(&*folder(parent)?)
+    remove_leftovers_in(&*open_group_0_directory(parent)?)
 }
 
-/// Removes temporary and obsolete files from the snapshot directory `folder`, and makes the finished snapshots durable.
-pub(crate) fn remove_leftovers_in(folder: &dyn Folder) -> Result<(), StorageError> {
+/// Removes temporary and obsolete files from the snapshot directory `directory`, and makes the finished snapshots durable.
+pub(crate) fn remove_leftovers_in(directory: &dyn Folder) -> Result<(), StorageError> {
     let remove = || {
-        for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
-            folder.remove(&name)?;
+        for name in directory.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
+            directory.remove(&name)?;
         }
         // The newest snapshot must be durable before older snapshots are removed.
-        folder.sync()?;
-        remove_obsolete(folder)?;
+        directory.sync()?;
+        remove_obsolete(directory)?;
         // Keep only the newest partly received snapshot.
-        let newest_partial = folder.list()?.into_iter().filter(|name| name.ends_with(PARTIAL)).max();
-        remove_partial(folder, |name| newest_partial.as_deref() == Some(name))
+        let newest_partial = directory.list()?.into_iter().filter(|name| name.ends_with(PARTIAL)).max();
+        remove_partial(directory, |name| newest_partial.as_deref() == Some(name))
     };
-    remove().map_err(StorageError::io("cannot clean up", folder.path()))
+    remove().map_err(StorageError::io("cannot clean up", directory.path()))
 }
 
 /// Writes a copy of `IDENTITY` into the snapshot directory, so that a deleted log is detected.
@@ -144,26 +144,26 @@ pub(crate) fn copy_identity(
     store: StoreId,
     is_substitute: bool,
 ) -> Result<(), StorageError> {
-    let folder = folder(parent)?;
-    if identity::store_of(&*folder)? == Some(store) {
+    let directory = open_group_0_directory(parent)?;
+    if identity::store_of(&*directory)? == Some(store) {
         return Ok(());
     }
-    identity::create(&*folder, identity, store, is_substitute)
+    identity::create(&*directory, identity, store, is_substitute)
 }
 
 /// Returns the mark of the newest snapshot of group 0.
 pub(crate) fn newest(parent: &dyn Folder) -> Result<Option<SnapshotMark>, StorageError> {
-    Ok(newest_file(&*folder(parent)?)?.map(|file| file.mark().clone()))
+    Ok(newest_file(&*open_group_0_directory(parent)?)?.map(|file| file.mark().clone()))
 }
 
-fn newest_file(folder: &dyn Folder) -> Result<Option<FinishedFile>, StorageError> {
-    let indices = finished(folder).map_err(StorageError::io("cannot list", folder.path()))?;
-    indices.last().map(|index| FinishedFile::open(folder, &name(*index))).transpose()
+fn newest_file(directory: &dyn Folder) -> Result<Option<FinishedFile>, StorageError> {
+    let indices = finished_indices(directory).map_err(StorageError::io("cannot list", directory.path()))?;
+    indices.last().map(|index| FinishedFile::open(directory, &file_name(*index))).transpose()
 }
 
 /// Returns the store ID in `snapshots/IDENTITY`, or `None` if that file is missing or damaged.
 pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
-    identity::store_of(&*folder(parent)?)
+    identity::store_of(&*open_group_0_directory(parent)?)
 }
 
 /// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no snapshot.
@@ -180,32 +180,34 @@ pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<consensus_api::Ind
 #[async_trait]
 impl SnapshotStorage for FileSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let number = self.begun.fetch_add(1, Ordering::Relaxed);
-        let name_new = format!("{:016x}.{number}{UNFINISHED}", mark.index.0);
+        let number = self.temporary_files_created.fetch_add(1, Ordering::Relaxed);
+        let temporary_name = format!("{:016x}.{number}{UNFINISHED}", mark.index.0);
         let (mark, recycled) = (mark.clone(), self.recycled.clone());
-        self.write(move |folder| {
-            let file = UnfinishedFile::create(&*folder, &name_new, &mark, &recycled);
-            UnfinishedSnapshot::of(file, folder, recycled, name_new, mark)
+        self.write(move |directory| {
+            let file = UnfinishedFile::create(&*directory, &temporary_name, &mark, &recycled);
+            UnfinishedSnapshot::new(file, directory, recycled, temporary_name, mark)
         })
         .await
     }
 
     async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let name_new = partial_name(incoming);
+        let temporary_name = partial_name(incoming);
         let (incoming, recycled) = (incoming.clone(), self.recycled.clone());
-        self.write(move |folder| {
+        self.write(move |directory| {
             let sender_tag = format!(".{:032x}.", incoming.store.0);
             let (mark, len) = (incoming.mark, incoming.len);
             // If the partial file cannot be resumed or read, start over.
-            let resumed =
-                UnfinishedFile::resume(&*folder, &name_new, &mark, len, &recycled).unwrap_or_default();
-            let is_kept = |name: &str| !name.contains(&sender_tag) || resumed.is_some() && *name == name_new;
-            let tidied = remove_partial(&*folder, is_kept);
-            let file = tidied.and_then(|()| match resumed {
+            let resumed = UnfinishedFile::resume(&*directory, &temporary_name, &mark, len, &recycled)
+                .unwrap_or_default();
+            // Remove this sender's other partial files. The partial files of other senders stay.
+            let is_kept =
+                |name: &str| !name.contains(&sender_tag) || resumed.is_some() && *name == temporary_name;
+            let cleaned_up = remove_partial(&*directory, is_kept);
+            let file = cleaned_up.and_then(|()| match resumed {
                 Some(file) => Ok(file),
-                None => UnfinishedFile::create(&*folder, &name_new, &mark, &recycled),
+                None => UnfinishedFile::create(&*directory, &temporary_name, &mark, &recycled),
             });
-            let mut unfinished = UnfinishedSnapshot::of(file, folder, recycled, name_new, mark)?;
+            let mut unfinished = UnfinishedSnapshot::new(file, directory, recycled, temporary_name, mark)?;
             unfinished.is_resumable = true;
             Ok(unfinished)
         })
@@ -215,10 +217,11 @@ impl SnapshotStorage for FileSnapshots {
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let directory = self.directory.clone();
         let opened = self.io_thread.run(move || {
-            let folder = directory.open()?;
-            let Some(file) = newest_file(&*folder)? else { return Ok(None) };
-            let path = folder.path().join(name(file.mark().index.0));
-            Ok(Some((file, BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?)))
+            let directory = directory.open()?;
+            let Some(file) = newest_file(&*directory)? else { return Ok(None) };
+            let path = directory.path().join(file_name(file.mark().index.0));
+            let guard = BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?;
+            Ok(Some(GuardedFile { finished: file, _guard: guard }))
         });
         let opened = opened.await?;
         Ok(opened.map(|file| {
@@ -229,9 +232,9 @@ impl SnapshotStorage for FileSnapshots {
 
 /// A snapshot that is being written. Dropping it removes the file, unless the transfer can be resumed.
 struct UnfinishedSnapshot {
-    folder: Arc<dyn Folder>,
+    directory: Arc<dyn Folder>,
     recycled: Arc<Recycled>,
-    name_new: String,
+    temporary_name: String,
     mark: SnapshotMark,
     path: PathBuf,
     /// `None` once the snapshot is finished or has failed.
@@ -241,16 +244,16 @@ struct UnfinishedSnapshot {
 }
 
 impl UnfinishedSnapshot {
-    fn of(
+    fn new(
         file: io::Result<UnfinishedFile>,
-        folder: Arc<dyn Folder>,
+        directory: Arc<dyn Folder>,
         recycled: Arc<Recycled>,
-        name_new: String,
+        temporary_name: String,
         mark: SnapshotMark,
     ) -> Result<Self, StorageError> {
-        let path = folder.path().join(&name_new);
+        let path = directory.path().join(&temporary_name);
         let file = Some(file.map_err(StorageError::io("cannot write", &path))?);
-        Ok(Self { folder, recycled, name_new, mark, path, file, is_resumable: false })
+        Ok(Self { directory, recycled, temporary_name, mark, path, file, is_resumable: false })
     }
 
     fn append(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
@@ -265,21 +268,21 @@ impl UnfinishedSnapshot {
         if self.newest().is_ok_and(|newest| newest > Some(self.mark.index.0)) {
             return Ok(()); // a newer snapshot exists, and this file may have been removed already
         }
-        let name = name(self.mark.index.0);
+        let name = file_name(self.mark.index.0);
         let finish = || {
             file.finish()?;
             // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their bytes, and a peer that is receiving the
             // existing snapshot must not get bytes of the new snapshot.
-            if !FinishedFile::open(&*self.folder, &name).is_ok_and(|first| *first.mark() == self.mark) {
-                self.recycled.retry_when_full(|| self.folder.rename(&self.name_new, &name))?;
+            if !FinishedFile::open(&*self.directory, &name).is_ok_and(|first| *first.mark() == self.mark) {
+                self.recycled.retry_when_full(|| self.directory.rename(&self.temporary_name, &name))?;
             }
             if mutated("file/snapshot-name-not-synced") {
                 return Ok(());
             }
-            self.folder.sync()
+            self.directory.sync()
         };
         finish().map_err(StorageError::io("cannot finish", &self.path))?;
-        if let Err(error) = remove_obsolete(&*self.folder) {
+        if let Err(error) = remove_obsolete(&*self.directory) {
             tracing::warn!(%error, "cannot remove an older snapshot; trying again later");
         }
         Ok(())
@@ -291,7 +294,7 @@ impl UnfinishedSnapshot {
     }
 
     fn newest(&self) -> io::Result<Option<u64>> {
-        finished(&*self.folder).map(|mut indices| indices.pop())
+        finished_indices(&*self.directory).map(|mut indices| indices.pop())
     }
 }
 
@@ -299,7 +302,7 @@ impl Drop for UnfinishedSnapshot {
     fn drop(&mut self) {
         if !self.is_resumable || !self.is_still_needed() {
             // A finished file is already renamed. If the removal fails, the next start retries.
-            drop(self.folder.remove(&self.name_new));
+            drop(self.directory.remove(&self.temporary_name));
         }
     }
 }
@@ -359,23 +362,29 @@ impl SnapshotWriter for FileSnapshotWriter {
     }
 }
 
+/// A finished snapshot that is open for reading.
+struct GuardedFile {
+    finished: FinishedFile,
+    /// Keeps the file from being truncated after a newer snapshot replaces it.
+    _guard: Option<BlockGuard>,
+}
+
 struct FileSnapshotReader {
-    /// The file, and the guard that keeps it from being truncated after a newer snapshot replaces it.
-    file: DropOnIoThread<(FinishedFile, Option<BlockGuard>)>,
+    file: DropOnIoThread<GuardedFile>,
 }
 
 #[async_trait]
 impl SnapshotReader for FileSnapshotReader {
     fn mark(&self) -> &SnapshotMark {
-        self.file.0.mark()
+        self.file.finished.mark()
     }
 
     fn len(&self) -> u64 {
-        self.file.0.len()
+        self.file.finished.len()
     }
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let file = Arc::clone(&self.file);
-        self.file.io_thread.run(move || file.0.read_at(offset, bytes_max)).await
+        self.file.io_thread.run(move || file.finished.read_at(offset, bytes_max)).await
     }
 }

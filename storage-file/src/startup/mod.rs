@@ -11,7 +11,7 @@ use crate::disk::Folder;
 use crate::recovery::{LastSegment, RecoveredLog};
 use crate::snapshots;
 use crate::write::spare;
-use crate::write::writer::{Found, Resources, Writer};
+use crate::write::writer::{RecoveredSegments, Resources, Writer};
 
 /// Recovers or creates the log and prepares it for writing. The returned [`Recovered`] describes group 0. A directory with several groups
 /// is rejected unless `allows_groups` is set.
@@ -21,29 +21,30 @@ pub(crate) fn attach(
     identity: &Identity,
     allows_groups: bool,
 ) -> Result<(Writer, Recovered), StorageError> {
-    let folder = resources.folder.clone();
-    let Validated { store, is_substitute, recovery } = validation::validate(&*folder, identity, config)?;
+    let directory = resources.directory.clone();
+    let Validated { store, is_substitute, recovery } = validation::validate(&*directory, identity, config)?;
     let RecoveredLog { logs, segments, spares, last, warnings } = recovery;
     if logs.is_shared() && !allows_groups {
         let (found, expected) = ("with several groups".to_owned(), "a single node".to_owned());
         let remedy = "open it with SharedFileLog, and start a Host on it";
         return Err(StorageError::Foreign {
-            path: folder.path().to_owned(),
+            path: directory.path().to_owned(),
             field: "a host",
             found,
             expected,
             remedy,
         });
     }
-    resync_tail(&*folder, &last)?;
-    let ready = spares.first().map(|seq| spare::adopt(&*folder, *seq, resources.segment_bytes));
-    let ready = ready.transpose()?.flatten();
-    validation::remove_leftovers(&*folder, &spares[usize::from(ready.is_some())..])?;
-    snapshots::remove_leftovers(&*folder)?;
-    snapshots::copy_identity(&*folder, identity, store, is_substitute)?;
+    resync_tail(&*directory, &last)?;
+    // Keep the first spare (a preallocated, unused segment file) if it has the configured size. Remove all other spares.
+    let spare_file = spares.first().map(|seq| spare::adopt(&*directory, *seq, resources.segment_bytes));
+    let spare_file = spare_file.transpose()?.flatten();
+    validation::remove_leftovers(&*directory, &spares[usize::from(spare_file.is_some())..])?;
+    snapshots::remove_leftovers(&*directory)?;
+    snapshots::copy_identity(&*directory, identity, store, is_substitute)?;
     let recovered = Recovered { store, outline: logs.first.summary.clone(), is_substitute, notes: warnings };
     *resources.shared.logs() = logs;
-    let writer = Writer::start(resources, Found { store, segments, last, spare: ready })?;
+    let writer = Writer::start(resources, RecoveredSegments { store, segments, last, spare: spare_file })?;
     Ok((writer, recovered))
 }
 
@@ -51,13 +52,13 @@ pub(crate) fn attach(
 ///
 /// A killed process leaves bytes that are readable but not durable. A sync alone is not enough: after a failed sync the kernel may
 /// consider the pages clean.
-fn resync_tail(folder: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
+fn resync_tail(directory: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
     let LastSegment { segment, unconfirmed, end, .. } = last;
     let resync_tail = || {
-        let file = segment.file(folder)?;
+        let file = segment.file(directory)?;
         file.write_at(unconfirmed, end - unconfirmed.len() as u64)?;
         file.sync()?;
-        folder.sync()
+        directory.sync()
     };
     resync_tail().map_err(StorageError::io("cannot sync", &segment.path))
 }

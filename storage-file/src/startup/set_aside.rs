@@ -14,26 +14,27 @@ use crate::recovery;
 /// File name suffix of a file that was set aside. The store ID precedes the suffix.
 const ASIDE: &str = "aside";
 
-/// Sets all segments, `PLACE` and `IDENTITY` aside. The snapshots stay: they are verified when read, and hold only committed entries.
-pub(crate) fn whole_log(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
+/// Sets all segments, `PLACE` (the file that detects copies) and `IDENTITY` aside.
+/// The snapshots stay: they are verified when read, and hold only committed entries.
+pub(crate) fn whole_log(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     let set_aside = || {
-        let names = folder.list()?;
+        let names = directory.list()?;
         let segments = names.iter().filter(|name| segment::seq_of(name).is_some());
-        let named = |wanted: &'static str| names.iter().filter(move |name| *name == wanted);
+        let with_name = |wanted: &'static str| names.iter().filter(move |name| *name == wanted);
         // `IDENTITY` is renamed last, so that after a crash in between the remaining files are rejected for the same reason.
         segments
-            .chain(named(copy_guard::FILE))
-            .chain(named(identity::FILE))
-            .try_for_each(|name| folder.rename(name, &free_name(&names, name, store)))?;
-        folder.sync()
+            .chain(with_name(copy_guard::FILE))
+            .chain(with_name(identity::FILE))
+            .try_for_each(|name| directory.rename(name, &free_name(&names, name, store)))?;
+        directory.sync()
     };
-    set_aside().map_err(StorageError::io("cannot set aside the log in", folder.path()))
+    set_aside().map_err(StorageError::io("cannot set aside the log in", directory.path()))
 }
 
 /// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment are set aside, and the rest of the
 /// segment is zeroed. Returns `false`, and changes nothing, if the log would be empty.
 pub(crate) fn truncate_log(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     file: &Path,
     offset: u64,
     store: StoreId,
@@ -41,29 +42,29 @@ pub(crate) fn truncate_log(
     let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let Some(seq) = segment::seq_of(name) else { return Ok(false) };
     if offset < segment::HEADER_BYTES {
-        let is_preceded = recovery::list(folder)?.first().is_some_and(|first| *first < seq);
+        let is_preceded = recovery::list(directory)?.first().is_some_and(|first| *first < seq);
         if is_preceded {
-            segments_from(folder, seq, store)?;
+            segments_from(directory, seq, store)?;
         }
         return Ok(is_preceded);
     }
-    segments_from(folder, seq + 1, store)?;
+    segments_from(directory, seq + 1, store)?;
     let truncate = || -> io::Result<()> {
-        let segment = folder.open(name)?;
+        let segment = directory.open(name)?;
         let size = segment.size()?;
         let mut bytes = vec![0; size as usize];
         segment.read_at(&mut bytes, 0)?;
         // Keep the copy made by an interrupted attempt: the copy is complete, but the segment may be zeroed already.
         let copy = format!("{offset}.{}", name_aside(name, store));
-        if !folder.list()?.contains(&copy) {
-            segment::write_atomically(folder, &copy, &bytes)?;
+        if !directory.list()?.contains(&copy) {
+            segment::write_atomically(directory, &copy, &bytes)?;
         }
-        let kept = bytes.len().min(offset as usize);
-        bytes[kept..].fill(0);
-        segment.write_at(&bytes[kept..], kept as u64)?;
+        let kept_bytes = bytes.len().min(offset as usize);
+        bytes[kept_bytes..].fill(0);
+        segment.write_at(&bytes[kept_bytes..], kept_bytes as u64)?;
         // The file must be as long as any length recorded in the segment, or recovery reports a truncated file.
-        let stated = segment::stated_bytes(&bytes[..kept]).max(size);
-        segment.set_size(stated)?;
+        let stated_len = segment::stated_bytes(&bytes[..kept_bytes]).max(size);
+        segment.set_size(stated_len)?;
         segment.sync()
     };
     truncate().map_err(StorageError::io("cannot truncate", file))?;
@@ -71,17 +72,17 @@ pub(crate) fn truncate_log(
 }
 
 /// Sets aside the segments numbered `first` and higher, newest first.
-fn segments_from(folder: &dyn Folder, first: u64, store: StoreId) -> Result<(), StorageError> {
-    let seqs = recovery::list(folder)?;
+fn segments_from(directory: &dyn Folder, first: u64, store: StoreId) -> Result<(), StorageError> {
+    let seqs = recovery::list(directory)?;
     let set_aside = || -> io::Result<()> {
         for seq in seqs.iter().rev().filter(|seq| **seq >= first) {
             let name = segment::file_name(*seq);
-            folder.rename(&name, &name_aside(&name, store))?;
-            folder.sync()?;
+            directory.rename(&name, &name_aside(&name, store))?;
+            directory.sync()?;
         }
         Ok(())
     };
-    set_aside().map_err(StorageError::io("cannot set aside segments in", folder.path()))
+    set_aside().map_err(StorageError::io("cannot set aside segments in", directory.path()))
 }
 
 /// Returns whether `name` is the name of a file that was set aside.
@@ -95,8 +96,11 @@ fn free_name(names: &[String], name: &str, store: StoreId) -> String {
         0 => name_aside(name, store),
         _ => name_aside(&format!("{name}.{number}"), store),
     };
-    let taken = |wanted: &String| names.contains(wanted);
-    (0..=names.len()).map(numbered).find(|wanted| !taken(wanted)).unwrap_or_else(|| numbered(names.len() + 1))
+    let is_taken = |wanted: &String| names.contains(wanted);
+    (0..=names.len())
+        .map(numbered)
+        .find(|wanted| !is_taken(wanted))
+        .unwrap_or_else(|| numbered(names.len() + 1))
 }
 
 fn name_aside(name: &str, store: StoreId) -> String {

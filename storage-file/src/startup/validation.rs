@@ -23,39 +23,41 @@ pub(crate) struct Validated {
     pub(crate) recovery: RecoveredLog,
 }
 
-/// Recovers or creates the log in `folder`, and applies the recovery mode if the log is damaged. Without a matching mode, a rejected log
+/// Recovers or creates the log in `directory`, and applies the recovery mode if the log is damaged. Without a matching mode, a rejected log
 /// is not changed.
 pub(crate) fn validate(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     identity: &Identity,
     config: FileLogConfig,
 ) -> Result<Validated, StorageError> {
-    let mut error = match recover_or_create(folder, identity, config, None) {
+    let mut error = match recover_or_create(directory, identity, config, None) {
         Err(error) if is_recoverable(&error) => error,
         found => return found,
     };
-    let store = store_of(folder)?;
+    let store = store_of(directory)?;
     match (config.confirmed, store) {
         (RecoveryMode::Quarantine, _) if is_lost(&error) => {
-            let refused = store.unwrap_or_default();
-            set_aside::whole_log(folder, refused)?;
+            let rejected_store = store.unwrap_or_default();
+            set_aside::whole_log(directory, rejected_store)?;
             // Until the new log exists, `snapshots/IDENTITY` shows that the directory had a log.
-            create(folder, identity, true)?;
-            let mut found = recover_or_create(folder, identity, config, None)?;
+            create(directory, identity, true)?;
+            let mut found = recover_or_create(directory, identity, config, None)?;
             let error = error.to_string();
             let cause = error.split(REMEDY).next().unwrap_or_default();
             let cause = cause.trim_end_matches("; ").trim_end_matches(". Nothing was changed");
-            let warning =
-                format!("store {refused} was set aside, because {cause}; {} takes its place", found.store);
+            let warning = format!(
+                "store {rejected_store} was set aside, because {cause}; {} takes its place",
+                found.store
+            );
             found.recovery.warnings.push(warning);
             Ok(found)
         }
         (mode, Some(named_store)) if mode.truncates(named_store) => {
-            let newest = snapshots::newest(folder)?;
+            let newest = snapshots::newest(directory)?;
             // The loop ends, because each truncation removes segments or shortens a segment.
             while let StorageError::Corrupt { file, offset, .. } = &error {
-                let is_truncated = set_aside::truncate_log(folder, file, *offset, named_store)?;
-                match recover_or_create(folder, identity, config, newest.as_ref()) {
+                let is_truncated = set_aside::truncate_log(directory, file, *offset, named_store)?;
+                match recover_or_create(directory, identity, config, newest.as_ref()) {
                     Err(_) if !is_truncated => break,
                     Err(next) => error = next,
                     Ok(mut found) => {
@@ -84,69 +86,74 @@ fn is_lost(error: &StorageError) -> bool {
 }
 
 /// Returns the directory's store ID from `IDENTITY`, `snapshots/IDENTITY` or a segment header, whichever is still readable.
-pub(crate) fn store_of(folder: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
-    if let Some(store) = identity::store_of(folder)?.or(snapshots::store_of(folder)?) {
+pub(crate) fn store_of(directory: &dyn Folder) -> Result<Option<StoreId>, StorageError> {
+    if let Some(store) = identity::store_of(directory)?.or(snapshots::store_of(directory)?) {
         return Ok(Some(store));
     }
-    let headers = recovery::list(folder)?.into_iter();
-    let mut segments = headers.filter_map(|seq| Segment::open(folder, seq).ok().flatten());
+    let headers = recovery::list(directory)?.into_iter();
+    let mut segments = headers.filter_map(|seq| Segment::open(directory, seq).ok().flatten());
     Ok(segments.next().map(|segment| segment.header.store))
 }
 
 /// Recovers the log, or creates a log if there is none. After an unsafe truncation, the snapshot `newest` may replace missing segments.
 fn recover_or_create(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     identity: &Identity,
     config: FileLogConfig,
     newest: Option<&SnapshotMark>,
 ) -> Result<Validated, StorageError> {
-    let (store, is_substitute) =
-        if exists(folder)? { identity::check(folder, identity)? } else { create(folder, identity, false)? };
-    copy_guard::check(folder, store, config.accepts_copies())?;
+    let (store, is_substitute) = if exists(directory)? {
+        identity::check(directory, identity)?
+    } else {
+        create(directory, identity, false)?
+    };
+    copy_guard::check(directory, store, config.accepts_copies())?;
     // Simulation needs a deterministic I/O order.
     let threads = if config.inline { 1 } else { recovery::threads() };
-    let recovery = recovery::recover(folder, store, threads, newest, &mut |_| ())?;
+    let recovery = recovery::recover(directory, store, threads, newest, &mut |_| ())?;
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
         // Recovery skips the checksums of small entries that are stored together, so the damage may be visible only to a reader.
         recovery
             .logs
             .iter()
-            .try_for_each(|(_, log)| reader::read_all_entries(folder, &log.extents, |_| Ok(())))?;
+            .try_for_each(|(_, log)| reader::read_all_entries(directory, &log.extents, |_| Ok(())))?;
     }
     Ok(Validated { store, is_substitute, recovery })
 }
 
 /// Creates a new log. Returns its store ID, and whether it replaces a log that was set aside.
 fn create(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     identity: &Identity,
     is_substitute: bool,
 ) -> Result<(StoreId, bool), StorageError> {
-    let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
+    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
     let is_substitute = is_substitute || names.iter().any(|name| set_aside::is_aside(name));
-    remove_leftovers(folder, &recovery::list(folder)?)?;
-    let random = folder.random().map_err(StorageError::io("cannot generate an id for", folder.path()))?;
+    remove_leftovers(directory, &recovery::list(directory)?)?;
+    let random =
+        directory.random().map_err(StorageError::io("cannot generate an id for", directory.path()))?;
     let store = StoreId(random.max(1));
-    writer::create_first(folder, store)?;
-    identity::create(folder, identity, store, is_substitute)?;
+    writer::create_first(directory, store)?;
+    identity::create(directory, identity, store, is_substitute)?;
     Ok((store, is_substitute))
 }
 
-/// Returns whether `folder` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
-pub(crate) fn exists(folder: &dyn Folder) -> Result<bool, StorageError> {
-    let names = folder.list().map_err(StorageError::io("cannot list", folder.path()))?;
+/// Returns whether `directory` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
+pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, StorageError> {
+    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
     if names.iter().any(|name| name == identity::FILE) {
         return Ok(true);
     }
-    if let Some(gone) = snapshots::store_of(folder)? {
-        let file = folder.path().join(identity::FILE);
-        let problem = format!("it is missing, though the snapshots of store {gone} are there; {REMEDY}");
+    if let Some(snapshot_store) = snapshots::store_of(directory)? {
+        let file = directory.path().join(identity::FILE);
+        let problem =
+            format!("it is missing, though the snapshots of store {snapshot_store} are there; {REMEDY}");
         return Err(StorageError::Corrupt { file, offset: 0, problem });
     }
     // `IDENTITY` is written last, so without it only an empty segment 1 from an interrupted creation may exist.
-    let segments = recovery::list(folder)?;
-    if segments.iter().any(|seq| *seq != 1) || (segments == [1] && holds_batches(folder)?) {
-        let file = folder.path().join(identity::FILE);
+    let segments = recovery::list(directory)?;
+    if segments.iter().any(|seq| *seq != 1) || (segments == [1] && holds_batches(directory)?) {
+        let file = directory.path().join(identity::FILE);
         let problem = format!("it is missing, though there are segments; {REMEDY}");
         return Err(StorageError::Corrupt { file, offset: 0, problem });
     }
@@ -154,23 +161,23 @@ pub(crate) fn exists(folder: &dyn Folder) -> Result<bool, StorageError> {
 }
 
 /// Returns whether segment 1 is longer than its header.
-fn holds_batches(folder: &dyn Folder) -> Result<bool, StorageError> {
-    let Some(segment) = Segment::open(folder, 1)? else { return Ok(false) };
-    Ok(ReadBuffer::new(&segment, folder)?.file_bytes() > segment::HEADER_BYTES)
+fn holds_batches(directory: &dyn Folder) -> Result<bool, StorageError> {
+    let Some(segment) = Segment::open(directory, 1)? else { return Ok(false) };
+    Ok(ReadBuffer::new(&segment, directory)?.file_bytes() > segment::HEADER_BYTES)
 }
 
-/// Removes temporary files and the spares with the given segment numbers.
-pub(super) fn remove_leftovers(folder: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
+/// Removes temporary files and the spares (preallocated, unused segment files) with the given segment numbers.
+pub(super) fn remove_leftovers(directory: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
     let remove = || {
-        for name in folder.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
-            folder.remove(&name)?;
+        for name in directory.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
+            directory.remove(&name)?;
         }
         // Newest first, and each removal is durable before the next, so that a crash leaves no gap in the numbers.
         for seq in spares.iter().rev() {
-            folder.remove(&segment::file_name(*seq))?;
-            folder.sync()?;
+            directory.remove(&segment::file_name(*seq))?;
+            directory.sync()?;
         }
         Ok(())
     };
-    remove().map_err(StorageError::io("cannot remove unused files from", folder.path()))
+    remove().map_err(StorageError::io("cannot remove unused files from", directory.path()))
 }

@@ -72,14 +72,14 @@ impl Command {
 
     /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of printing it.
     pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
-        let ended = match self {
+        let result = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
             Self::Inspect { folder, batches, records, group, json } => {
                 inspect(folder, GroupId(*group), *batches || *records, *records, *json)
             }
             Self::Export { folder, group } => export(folder, GroupId(*group)),
         };
-        match ended {
+        match result {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) if is_broken_pipe(&error) => ExitCode::from(BROKEN_PIPE_EXIT_CODE),
             Err(error) => {
@@ -126,16 +126,16 @@ fn bar_beside_lines(len: u64, style: &str) -> ProgressBar {
 }
 
 /// Verifies the whole log, with a progress bar.
-fn read(log: &Inspection) -> Result<Verdict, StartError> {
+fn verify_with_progress(log: &Inspection) -> Result<Verdict, StartError> {
     let bar = bar(log.bytes()?, BYTES_TEMPLATE);
     let verdict = log.verify(|bytes| bar.inc(bytes));
     bar.finish_and_clear();
     verdict
 }
 
-fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
-    let log = Inspection::open(folder)?;
-    let verdict = read(&log)?;
+fn verify(directory: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
+    let log = Inspection::open(directory)?;
+    let verdict = verify_with_progress(&log)?;
     // Recovery does not verify each entry's own checksum, but reading the entries does.
     let groups = verdict.groups().map(|(group, ..)| group);
     read_entries(&log, &verdict, groups, &bar(verdict.entries, ENTRIES_TEMPLATE), |_| Ok(()))?;
@@ -147,13 +147,13 @@ fn verify(folder: &Path, is_copy: bool, json: bool) -> Result<(), StartError> {
 }
 
 fn inspect(
-    folder: &Path,
+    directory: &Path,
     group: GroupId,
     batches: bool,
     records: bool,
     json: bool,
 ) -> Result<(), StartError> {
-    let log = Inspection::open(folder)?;
+    let log = Inspection::open(directory)?;
     let bar = bar_beside_lines(log.bytes()?, BYTES_TEMPLATE);
     log.walk_group(group, batches, |part| match part {
         Part::Segment(segment) => print(&report::segment(&segment, json)),
@@ -167,13 +167,13 @@ fn inspect(
     })?;
     bar.finish_and_clear();
     // Verify the log, which also reports where and why a damaged log ends.
-    let exists = read(&log)?.groups().any(|(found, ..)| found == group);
+    let exists = verify_with_progress(&log)?.groups().any(|(found, ..)| found == group);
     if exists { Ok(()) } else { Err(NO_GROUP.into()) }
 }
 
-fn export(folder: &Path, group: GroupId) -> Result<(), StartError> {
-    let log = Inspection::open(folder)?;
-    let verdict = read(&log)?;
+fn export(directory: &Path, group: GroupId) -> Result<(), StartError> {
+    let log = Inspection::open(directory)?;
+    let verdict = verify_with_progress(&log)?;
     let (.., summary) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
     let bar = bar_beside_lines(entries_in(summary), ENTRIES_TEMPLATE);
     read_entries(&log, &verdict, [group], &bar, |entry| print(&report::entry(entry)))

@@ -28,7 +28,7 @@ struct State {
     /// Queued groups, oldest first. The last group is being filled.
     groups: VecDeque<WriteGroup>,
     free_groups: Vec<WriteGroup>,
-    has_ended: bool,
+    is_closed: bool,
     writer: WriterState,
 }
 
@@ -87,8 +87,8 @@ impl Queue {
     }
 
     /// Signals the writer thread to close the log and exit.
-    pub(crate) fn end(&self) {
-        lock(&self.state).has_ended = true;
+    pub(crate) fn close(&self) {
+        lock(&self.state).is_closed = true;
         self.condvar.notify_one();
     }
 
@@ -123,7 +123,7 @@ impl Queue {
             if wants_batches && !state.groups.is_empty() {
                 return WakeReason::Batches;
             }
-            if state.has_ended {
+            if state.is_closed {
                 return WakeReason::End;
             }
             state.writer =

@@ -18,14 +18,14 @@ const BUFFER_KEPT_BYTES: usize = 1 << 20;
 pub(crate) struct WriteGroup {
     bytes: Vec<u8>,
     parts: Vec<Part>,
-    batches: Vec<Encoded>,
+    batches: Vec<EncodedBatch>,
     /// Number of batches written. The remaining batches wait for disk space.
     written: usize,
 }
 
 /// Location and checksum state of one batch in a [`WriteGroup`].
 #[derive(Clone, Copy)]
-pub(crate) struct Encoded {
+pub(crate) struct EncodedBatch {
     pub(crate) seq: WriteSeq,
     /// Start offset in the group's buffer. Equal to `end` if the batch has no operations.
     pub(crate) start: usize,
@@ -36,7 +36,7 @@ pub(crate) struct Encoded {
     body: Body,
 }
 
-impl Encoded {
+impl EncodedBatch {
     pub(crate) const fn is_empty(&self) -> bool {
         self.start == self.end
     }
@@ -57,14 +57,14 @@ impl WriteGroup {
             let mut ops = batch.ops();
             while !ops.is_empty() {
                 let at = self.bytes.len();
-                let (together, following) = ops.split_at(body.push(ops, seed, &mut self.bytes));
+                let (encoded_ops, following) = ops.split_at(body.push(ops, seed, &mut self.bytes));
                 let (offset, bytes) = (at - start - HEADER_BYTES, self.bytes.len() - at);
-                parts::push(&mut self.parts, first_part, together, offset as u64, bytes);
+                parts::push(&mut self.parts, first_part, encoded_ops, offset as u64, bytes);
                 ops = following;
             }
         }
         let (end, end_of_parts) = (self.bytes.len(), self.parts.len());
-        self.batches.push(Encoded { seq, start, end, first_part, end_of_parts, seed, body });
+        self.batches.push(EncodedBatch { seq, start, end, first_part, end_of_parts, seed, body });
     }
 
     /// Writes the header of the batch `number` once its position is known. Returns the header's checksum.
@@ -80,11 +80,11 @@ impl WriteGroup {
     }
 
     /// Appends a batch without operations, padded with `zeros` zeros. Returns the header's checksum.
-    pub(crate) fn fill(&mut self, zeros: usize, position: &BatchPosition) -> u32 {
+    pub(crate) fn push_padding_batch(&mut self, zeros: usize, position: &BatchPosition) -> u32 {
         batch::encode(&[], zeros, position, &mut self.bytes)
     }
 
-    pub(crate) fn leave_blank(&mut self, zeros: usize) {
+    pub(crate) fn push_zeros(&mut self, zeros: usize) {
         self.bytes.resize(self.bytes.len() + zeros, 0);
     }
 
@@ -93,12 +93,12 @@ impl WriteGroup {
     }
 
     /// Returns all batches, including those already written.
-    pub(crate) fn batches(&self) -> &[Encoded] {
+    pub(crate) fn batches(&self) -> &[EncodedBatch] {
         &self.batches
     }
 
     /// Returns the parts of `batch`, with offsets relative to the batch body.
-    pub(crate) fn parts(&self, batch: &Encoded) -> &[Part] {
+    pub(crate) fn parts(&self, batch: &EncodedBatch) -> &[Part] {
         &self.parts[batch.first_part..batch.end_of_parts]
     }
 

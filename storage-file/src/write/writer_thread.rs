@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use consensus_api::StorageError;
 use tracing::Span;
 
-use crate::io_thread::guard;
+use crate::io_thread::catch_panic;
 use crate::mutex::lock;
 use crate::shared::Shared;
 use crate::write::queue::{Queue, WakeReason};
 use crate::write::writer::{EndMarker, Writer};
 
-/// Time without batches after which the log counts as idle and writes an end marker.
+/// Time without batches after which the log counts as idle and writes an end marker, which confirms all earlier batches as
+/// durable.
 const IDLE_AFTER: Duration = Duration::from_millis(20);
 /// Retry interval on a full disk.
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,7 +32,7 @@ pub(crate) struct WriterThread {
 
 /// The writer behind a mutex, so that the writer thread and callers can both use it.
 struct WriterCell {
-    folder: PathBuf,
+    directory: PathBuf,
     writer: Mutex<Writer>,
     queue: Arc<Queue>,
     shared: Arc<Shared>,
@@ -40,9 +41,13 @@ struct WriterCell {
 impl WriterThread {
     /// Creates an instance without a thread. Batches are written only by [`write`](Self::write).
     pub(crate) fn inline(writer: Writer, queue: &Arc<Queue>, shared: &Arc<Shared>) -> Self {
-        let folder = writer.folder().to_owned();
-        let cell =
-            WriterCell { folder, writer: Mutex::new(writer), queue: queue.clone(), shared: shared.clone() };
+        let directory = writer.directory_path().to_owned();
+        let cell = WriterCell {
+            directory,
+            writer: Mutex::new(writer),
+            queue: queue.clone(),
+            shared: shared.clone(),
+        };
         Self { cell: Arc::new(cell), thread: None }
     }
 
@@ -52,15 +57,15 @@ impl WriterThread {
         queue: &Arc<Queue>,
         shared: &Arc<Shared>,
     ) -> Result<Self, StorageError> {
-        let path = writer.folder().to_owned();
+        let path = writer.directory_path().to_owned();
         let mut this = Self::inline(writer, queue, shared);
         let cell = this.cell.clone();
         let span = Span::current();
         let run = move || {
             let _entered = span.entered();
-            let ends = FailOnDrop(cell.shared.clone());
-            cell.serve();
-            drop(ends);
+            let fail_on_exit = FailOnDrop(cell.shared.clone());
+            cell.run_loop();
+            drop(fail_on_exit);
         };
         let started = thread::Builder::new().name("quorate-log".to_owned()).spawn(run);
         this.thread = Some(started.map_err(StorageError::io("cannot start a thread for", path))?);
@@ -74,7 +79,7 @@ impl WriterThread {
 
     /// Writes the queued batches on the calling thread, after the writer thread has finished its current work.
     pub(crate) fn write(&self) {
-        self.cell.work(|cell, writer| {
+        self.cell.with_writer(|cell, writer| {
             let has_work = !writer.group().is_done() || !cell.queue.is_empty();
             if has_work && writer.is_full() {
                 writer.request_whole_spare();
@@ -99,11 +104,11 @@ impl WriterThread {
 impl Drop for WriterThread {
     fn drop(&mut self) {
         if let Some(thread) = self.thread.take() {
-            self.cell.queue.end();
+            self.cell.queue.close();
             // The thread has already recorded any failure.
             drop(thread.join());
         } else {
-            self.cell.work(|cell, writer| {
+            self.cell.with_writer(|cell, writer| {
                 cell.write(writer)?;
                 writer.close()
             });
@@ -114,13 +119,13 @@ impl Drop for WriterThread {
 impl WriterCell {
     /// Runs `work` with the writer locked. Returns `None` if `work` fails or the log has failed earlier. Nothing is written after a
     /// failure.
-    fn work<T>(&self, work: impl FnOnce(&Self, &mut Writer) -> Result<T, StorageError>) -> Option<T> {
+    fn with_writer<T>(&self, work: impl FnOnce(&Self, &mut Writer) -> Result<T, StorageError>) -> Option<T> {
         let mut writer = lock(&self.writer);
         if self.shared.is_failed() {
             return None;
         }
         // A panic leaves the writer in an unknown state, so it fails the log like an I/O error.
-        let done = guard(&self.folder, || work(self, &mut writer));
+        let done = catch_panic(&self.directory, || work(self, &mut writer));
         done.map_err(|error| self.shared.fail(error)).ok()
     }
 
@@ -135,7 +140,7 @@ impl WriterCell {
                 break;
             }
             if let Some(durable) = writer.write()? {
-                self.shared.publish(durable);
+                self.shared.publish_durable(durable);
             }
             writer.free_compacted()?;
             if !writer.group().is_done() {
@@ -147,20 +152,21 @@ impl WriterCell {
 
     /// Main loop of the writer thread: writes and syncs all queued batches, and reports them as durable. The next batches queue up during
     /// the sync, so group commit needs no timer.
-    fn serve(&self) -> Option<()> {
-        let mut planned = Instant::now();
+    fn run_loop(&self) -> Option<()> {
+        let mut planned_at = Instant::now();
         loop {
             let (timeout, has_space) =
-                self.work(|_, writer| Ok((idle_timeout(writer), writer.group().is_done())))?;
+                self.with_writer(|_, writer| Ok((idle_timeout(writer), writer.group().is_done())))?;
             let reason = self.queue.wait(timeout, has_space);
-            self.work(|_, writer| {
-                if writer.is_full() && planned.elapsed() >= REPLAN_INTERVAL {
-                    planned = Instant::now();
+            self.with_writer(|_, writer| {
+                if writer.is_full() && planned_at.elapsed() >= REPLAN_INTERVAL {
+                    planned_at = Instant::now();
                     writer.plan_again_if_full();
                 }
                 self.write(writer)?;
                 match reason {
                     WakeReason::Batches => {
+                        // The copy guard is the file that detects a restored copy of the directory.
                         writer.renew_copy_guard_if_due();
                         Ok(())
                     }
@@ -192,7 +198,7 @@ fn do_idle_work(writer: &mut Writer) -> Result<(), StorageError> {
     writer.end_startup_if_due();
     writer.retry_pending_write()?;
     if writer.unmarked_for().is_some_and(|unmarked| unmarked >= IDLE_AFTER) {
-        writer.mark(EndMarker::Idle)?;
+        writer.write_end_marker(EndMarker::Idle)?;
     }
     Ok(())
 }

@@ -12,8 +12,8 @@ use crate::harness::{block_on, copy_directory, open_at};
 use crate::host::{Host, mark, vote};
 use crate::writer::{entries_in, entry, kill, log_config, read_acks, start};
 
-fn run(arguments: &[&str], folder: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(folder).output().unwrap()
+fn run(arguments: &[&str], directory: &Path) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(directory).output().unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -21,46 +21,47 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Runs the tool, asserts that it rejects the log with exit code 1, and returns its standard error.
-fn refusal(arguments: &[&str], folder: &Path) -> String {
-    let refused = run(arguments, folder);
+fn refusal(arguments: &[&str], directory: &Path) -> String {
+    let refused = run(arguments, directory);
     assert_eq!(refused.status.code(), Some(1), "{}", text(&refused.stdout));
     text(&refused.stderr)
 }
 
 /// Runs `verify`, asserts success, and returns the standard output.
-pub(crate) fn verify(folder: &Path) -> String {
-    let output = run(&["verify"], folder);
+pub(crate) fn verify(directory: &Path) -> String {
+    let output = run(&["verify"], directory);
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout)
 }
 
 /// Returns a directory with the log of a killed writer, and the number of entries in the log.
-fn written() -> (tempfile::TempDir, u64) {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut child, mut output) = start(folder.path(), None);
+fn written_log() -> (tempfile::TempDir, u64) {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut child, mut output) = start(directory.path(), None);
     read_acks(&mut output, 200);
     kill(&mut child);
-    let count = entries_in(folder.path());
-    (folder, count)
+    let count = entries_in(directory.path());
+    (directory, count)
 }
 
 #[test]
 fn intact_log_is_verified_inspected_and_exported() {
-    let (folder, count) = written();
-    let message: Value = serde_json::from_slice(&run(&["verify", "--json"], folder.path()).stdout).unwrap();
+    let (directory, count) = written_log();
+    let message: Value =
+        serde_json::from_slice(&run(&["verify", "--json"], directory.path()).stdout).unwrap();
     assert_eq!((message["clean"].as_bool(), message["entries"].as_u64()), (Some(true), Some(count)));
-    let exported = text(&run(&["export"], folder.path()).stdout);
+    let exported = text(&run(&["export"], directory.path()).stdout);
     let indices =
         exported.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["index"].as_u64().unwrap());
     assert!(indices.eq(1..=count));
-    let shown = text(&run(&["inspect"], folder.path()).stdout);
+    let shown = text(&run(&["inspect"], directory.path()).stdout);
     assert!(shown.starts_with("segment ") && shown.lines().count() >= 2, "{shown}");
-    let all = text(&run(&["inspect", "--records", "--json"], folder.path()).stdout);
+    let all = text(&run(&["inspect", "--records", "--json"], directory.path()).stdout);
     let puts =
         all.lines().filter(|line| serde_json::from_str::<Value>(line).unwrap()["record"] == "put").count();
     assert_eq!(puts as u64, count);
-    let in_words = text(&run(&["inspect", "--records"], folder.path()).stdout);
-    assert!(in_words.contains("    put 1 1 commands") && in_words.contains("    hard state"), "{in_words}");
+    let as_text = text(&run(&["inspect", "--records"], directory.path()).stdout);
+    assert!(as_text.contains("    put 1 1 commands") && as_text.contains("    hard state"), "{as_text}");
 }
 
 /// Returns path, modification time and content of `path` and everything below it.
@@ -77,30 +78,30 @@ fn contents(path: &Path) -> Vec<(PathBuf, SystemTime, Vec<u8>)> {
 
 #[test]
 fn tool_leaves_directory_unchanged() {
-    let (folder, _) = written();
+    let (directory, _) = written_log();
     for missing in [None, Some("LOCK"), Some("snapshots")] {
-        match missing.map(|name| folder.path().join(name)) {
+        match missing.map(|name| directory.path().join(name)) {
             Some(path) if path.is_dir() => std::fs::remove_dir_all(path).unwrap(),
             Some(path) => std::fs::remove_file(path).unwrap(),
             None => {}
         }
-        let before = contents(folder.path());
+        let before = contents(directory.path());
         for command in [&["verify"][..], &["inspect", "--records"], &["export"]] {
-            let output = run(command, folder.path());
+            let output = run(command, directory.path());
             assert!(output.status.success(), "{}", text(&output.stderr));
-            assert!(contents(folder.path()) == before, "{command:?}, without {missing:?}");
+            assert!(contents(directory.path()) == before, "{command:?}, without {missing:?}");
         }
     }
 }
 
 #[test]
 fn broken_pipe_exits_141_without_message() {
-    let (folder, _) = written();
+    let (directory, _) = written_log();
     for command in ["verify", "inspect", "export"] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let mut tool = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
-        let ended = tool.arg(command).arg(folder.path()).stdout(writer).output().unwrap();
+        let ended = tool.arg(command).arg(directory.path()).stdout(writer).output().unwrap();
         assert_eq!((ended.status.code(), text(&ended.stderr)), (Some(141), String::new()), "{command}");
     }
 }
@@ -115,8 +116,8 @@ fn verify_torn_tail_succeeds_with_warning() {
         message.contains("\na batch at its end was being written; it was never acknowledged"),
         "{message}"
     );
-    let in_json = |folder: &Path| -> (Value, Value) {
-        let message: Value = serde_json::from_slice(&run(&["verify", "--json"], folder).stdout).unwrap();
+    let in_json = |directory: &Path| -> (Value, Value) {
+        let message: Value = serde_json::from_slice(&run(&["verify", "--json"], directory).stdout).unwrap();
         (message["clean"].clone(), message["unfinished_batch"].clone())
     };
     assert_eq!(in_json(&torn), (true.into(), true.into()));
@@ -127,15 +128,15 @@ fn verify_torn_tail_succeeds_with_warning() {
 
 #[test]
 fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
-    let (folder, _) = written();
-    flip_a_bit(&folder.path().join("0000000000000002.wal"), 4240);
-    assert!(refusal(&["verify"], folder.path()).contains("0000000000000002.wal is damaged at byte"));
+    let (directory, _) = written_log();
+    flip_a_bit(&directory.path().join("0000000000000002.wal"), 4240);
+    assert!(refusal(&["verify"], directory.path()).contains("0000000000000002.wal is damaged at byte"));
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(run(&["verify"], empty.path()).status.code(), Some(2));
     assert_eq!(std::fs::read_dir(empty.path()).unwrap().count(), 0, "nothing is created");
-    let (folder, _) = written();
-    let _log = open_at(folder.path(), log_config()).unwrap();
-    let locked = run(&["inspect"], folder.path());
+    let (directory, _) = written_log();
+    let _log = open_at(directory.path(), log_config()).unwrap();
+    let locked = run(&["inspect"], directory.path());
     assert_eq!(locked.status.code(), Some(2));
     assert!(text(&locked.stderr).contains("in use by another process"));
 }
@@ -146,16 +147,16 @@ fn flip_a_bit(path: &Path, at: usize) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Returns the error of a node that starts in `folder`.
-fn start_error(folder: &Path) -> String {
-    open_at(folder, log_config()).unwrap_err().to_string()
+/// Returns the error of a node that starts in `directory`.
+fn start_error(directory: &Path) -> String {
+    open_at(directory, log_config()).unwrap_err().to_string()
 }
 
 /// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
-fn assert_rejected_like_start(folder: &Path, words: &str) {
-    let message = refusal(&["verify"], folder);
+fn assert_rejected_like_start(directory: &Path, words: &str) {
+    let message = refusal(&["verify"], directory);
     assert!(message.contains(words), "{message}");
-    assert_eq!(message, format!("quorate-log: {}\n", start_error(folder)));
+    assert_eq!(message, format!("quorate-log: {}\n", start_error(directory)));
 }
 
 /// Applies `change` to the version field of each header at the offsets `headers`, and fixes the checksum over its first `covered` bytes.
@@ -173,25 +174,25 @@ fn change_version(path: &Path, headers: &[usize], covered: usize, change: impl F
 
 #[test]
 fn verify_copied_directory_needs_copy_flag() {
-    let (folder, _) = written();
+    let (directory, _) = written_log();
     let copied = tempfile::tempdir().unwrap();
-    copy_directory(folder.path(), copied.path());
+    copy_directory(directory.path(), copied.path());
     assert_rejected_like_start(copied.path(), "it was copied or moved");
-    let looked_at = run(&["verify", "--copy"], copied.path());
-    assert!(looked_at.status.success(), "{}", text(&looked_at.stderr));
-    let message = text(&looked_at.stdout);
+    let output = run(&["verify", "--copy"], copied.path());
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let message = text(&output.stdout);
     assert!(
         message.starts_with("a copy, from which no node would start; its content is clean: "),
         "{message}"
     );
-    assert!(!verify(folder.path()).contains("copy"));
+    assert!(!verify(directory.path()).contains("copy"));
     assert!(run(&["export"], copied.path()).status.success(), "a copy can be exported");
 }
 
 #[test]
 fn verify_missing_snapshot_fails() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(folder.path(), log_config()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let (mut log, _) = open_at(directory.path(), log_config()).unwrap();
     let membership = Membership::of_voters([NodeId(1)]).unwrap();
     let mark = SnapshotMark { index: Index(5), generation: Generation::new(1, NodeId(1)), membership };
     let mut snapshot = block_on(log.snapshots().begin(&mark)).unwrap();
@@ -199,9 +200,9 @@ fn verify_missing_snapshot_fails() {
     block_on(snapshot.finish()).unwrap();
     log.submit(WriteSeq(1), [Op::SnapshotMark(mark)].into_iter().collect()).unwrap();
     drop(log);
-    verify(folder.path());
-    std::fs::remove_file(folder.path().join("snapshots/0000000000000005.snap")).unwrap();
-    let message = refusal(&["verify"], folder.path());
+    verify(directory.path());
+    std::fs::remove_file(directory.path().join("snapshots/0000000000000005.snap")).unwrap();
+    let message = refusal(&["verify"], directory.path());
     let expected =
         "the log of node 1 cannot be used: it continues a snapshot of entry 5, but the newest there is of 0";
     assert!(message.contains(expected), "{message}");
@@ -209,75 +210,81 @@ fn verify_missing_snapshot_fails() {
 
 #[test]
 fn verify_missing_identity_fails() {
-    let (folder, _) = written();
-    std::fs::remove_file(folder.path().join("IDENTITY")).unwrap();
-    assert_rejected_like_start(folder.path(), "it is missing, though the snapshots of store");
-    std::fs::remove_file(folder.path().join("snapshots/IDENTITY")).unwrap();
-    assert_rejected_like_start(folder.path(), "it is missing, though there are segments");
+    let (directory, _) = written_log();
+    std::fs::remove_file(directory.path().join("IDENTITY")).unwrap();
+    assert_rejected_like_start(directory.path(), "it is missing, though the snapshots of store");
+    std::fs::remove_file(directory.path().join("snapshots/IDENTITY")).unwrap();
+    assert_rejected_like_start(directory.path(), "it is missing, though there are segments");
 }
 
 #[test]
 fn verify_damaged_identity_fails() {
-    let (folder, _) = written();
-    flip_a_bit(&folder.path().join("IDENTITY"), 20);
-    assert_rejected_like_start(folder.path(), "its content is invalid, so the owner of the log is unknown");
+    let (directory, _) = written_log();
+    flip_a_bit(&directory.path().join("IDENTITY"), 20);
+    assert_rejected_like_start(
+        directory.path(),
+        "its content is invalid, so the owner of the log is unknown",
+    );
 }
 
 #[test]
 fn verify_unsupported_version_names_the_version() {
-    let (folder, _) = written();
-    let identity = folder.path().join("IDENTITY");
+    let (directory, _) = written_log();
+    let identity = directory.path().join("IDENTITY");
     change_version(&identity, &[0], usize::MAX, |version| version[0] = 3);
     assert_rejected_like_start(
-        folder.path(),
+        directory.path(),
         "IDENTITY has format version 3; this program reads up to 2, use a newer one",
     );
-    let (folder, _) = written();
-    let segment = folder.path().join("0000000000000002.wal");
+    let (directory, _) = written_log();
+    let segment = directory.path().join("0000000000000002.wal");
     change_version(&segment, &[0, 2048], 88, |versions| versions.copy_from_slice(&[1, 0, 1, 0]));
-    assert_rejected_like_start(folder.path(), "has format version 1; this program reads version 2 and later");
+    assert_rejected_like_start(
+        directory.path(),
+        "has format version 1; this program reads version 2 and later",
+    );
 }
 
 #[test]
 fn inspect_damaged_log_shows_offset_and_cause() {
-    let (folder, _) = written();
-    flip_a_bit(&folder.path().join("0000000000000002.wal"), 4240);
-    for config in [&["inspect"][..], &["inspect", "--batches"]] {
-        let message = refusal(config, folder.path());
-        assert_eq!(message, format!("quorate-log: {}\n", start_error(folder.path())));
+    let (directory, _) = written_log();
+    flip_a_bit(&directory.path().join("0000000000000002.wal"), 4240);
+    for arguments in [&["inspect"][..], &["inspect", "--batches"]] {
+        let message = refusal(arguments, directory.path());
+        assert_eq!(message, format!("quorate-log: {}\n", start_error(directory.path())));
     }
     // The segments after the damage are still shown.
-    let shown = text(&run(&["inspect", "--batches"], folder.path()).stdout);
-    let stops = shown.find("  stops here: ").expect("a line at the place");
-    assert!(shown[stops..].contains("0000000000000002.wal is damaged at byte"), "{shown}");
-    assert!(shown[stops..].contains("segment 3: "), "{shown}");
+    let shown = text(&run(&["inspect", "--batches"], directory.path()).stdout);
+    let damage_at = shown.find("  stops here: ").expect("a line reports the damage");
+    assert!(shown[damage_at..].contains("0000000000000002.wal is damaged at byte"), "{shown}");
+    assert!(shown[damage_at..].contains("segment 3: "), "{shown}");
 }
 
 /// An entry that was corrupted in memory is written under a valid joint checksum, and recovery checks only that checksum for small
 /// entries.
 #[test]
 fn verify_detects_entry_corrupted_before_write() {
-    let folder = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(folder.path(), log_config()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let (mut log, _) = open_at(directory.path(), log_config()).unwrap();
     let mut entries = [1, 2, 3].map(entry);
     entries[2].body = Bytes::from_static(b"another one");
     log.submit(WriteSeq(1), entries.into_iter().map(Op::Put).collect()).unwrap();
     drop(log);
-    let message = refusal(&["verify"], folder.path());
+    let message = refusal(&["verify"], directory.path());
     assert!(message.contains("entry 3 (of 1 to 3): checksum "), "{message}");
 }
 
 /// Runs the tool, asserts success, and parses each output line as JSON.
-fn lines_of(arguments: &[&str], folder: &Path) -> Vec<Value> {
-    let output = run(arguments, folder);
+fn lines_of(arguments: &[&str], directory: &Path) -> Vec<Value> {
+    let output = run(arguments, directory);
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 #[test]
 fn shared_log_is_verified_whole_and_shown_per_group() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut host = Host::at(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut host = Host::at(directory.path());
     for (group, indices) in [(0, 1..=1), (7, 11..=13), (8, 21..=22), (9, 31..=31)] {
         host.write(group, indices.map(entry).map(Op::Put).collect());
     }
@@ -289,9 +296,9 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
     drop(host);
     // The second iteration checks the log after a start has merged all batches into one batch.
     for _ in 0..2 {
-        let message = verify(folder.path());
+        let message = verify(directory.path());
         assert!(message.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")), "{message}");
-        let message = &lines_of(&["verify", "--json"], folder.path())[0];
+        let message = &lines_of(&["verify", "--json"], directory.path())[0];
         let groups = message["groups"]
             .as_array()
             .unwrap()
@@ -304,29 +311,32 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
         for (group, indices) in [("0", 1..=1), ("7", 11..=13), ("8", 21..=22)] {
             let index = |line: &Value| line["index"].as_u64().unwrap();
             assert!(
-                lines_of(&["export", "--group", group], folder.path()).iter().map(index).eq(indices.clone())
+                lines_of(&["export", "--group", group], directory.path())
+                    .iter()
+                    .map(index)
+                    .eq(indices.clone())
             );
-            let shown = lines_of(&["inspect", "--records", "--json", "--group", group], folder.path());
+            let shown = lines_of(&["inspect", "--records", "--json", "--group", group], directory.path());
             assert!(shown.iter().filter(|line| line["record"] == "put").map(index).eq(indices));
             assert_eq!(shown.iter().any(|line| line["record"] == "hard state"), group == "8");
         }
-        drop(Host::at(folder.path()));
+        drop(Host::at(directory.path()));
     }
     for command in ["inspect", "export"] {
-        let removed = run(&[command, "--group", "9"], folder.path());
+        let removed = run(&[command, "--group", "9"], directory.path());
         assert!(removed.status.code() == Some(2) && text(&removed.stderr).contains("this group has no log"));
     }
-    std::fs::remove_dir_all(folder.path().join(format!("snapshots/8-{store}"))).unwrap();
-    let message = refusal(&["verify"], folder.path());
+    std::fs::remove_dir_all(directory.path().join(format!("snapshots/8-{store}"))).unwrap();
+    let message = refusal(&["verify"], directory.path());
     assert!(message.contains("in group 8, it continues a snapshot of entry 20"), "{message}");
 }
 
 #[test]
 fn json_flag_formats_errors_as_json() {
-    let (folder, _) = written();
-    flip_a_bit(&folder.path().join("IDENTITY"), 20);
+    let (directory, _) = written_log();
+    flip_a_bit(&directory.path().join("IDENTITY"), 20);
     for command in ["verify", "inspect"] {
-        let message: Value = serde_json::from_str(&refusal(&[command, "--json"], folder.path())).unwrap();
-        assert_eq!(message["error"], start_error(folder.path()));
+        let message: Value = serde_json::from_str(&refusal(&[command, "--json"], directory.path())).unwrap();
+        assert_eq!(message["error"], start_error(directory.path()));
     }
 }

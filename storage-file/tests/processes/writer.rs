@@ -33,12 +33,12 @@ pub(crate) enum Failing {
     Reads(u64),
 }
 
-/// Spawns a child that writes to `folder` until it is killed or an operation fails.
-pub(crate) fn start(folder: &Path, failing: Option<Failing>) -> (Child, BufReader<ChildStdout>) {
+/// Spawns a child that writes to `directory` until it is killed or an operation fails.
+pub(crate) fn start(directory: &Path, failing: Option<Failing>) -> (Child, BufReader<ChildStdout>) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
         .args(["writer::child_process_writes_until_killed_or_failed", "--exact", "--nocapture"])
-        .env(DIRECTORY, folder);
+        .env(DIRECTORY, directory);
     match failing {
         Some(Failing::Syncs(at)) => drop(command.env(FAILS_AT, format!("sync {at}"))),
         Some(Failing::Reads(at)) => drop(command.env(FAILS_AT, format!("read {at}"))),
@@ -69,8 +69,8 @@ pub(crate) fn read_acks(output: &mut impl BufRead, lines_max: usize) -> (u64, Op
 }
 
 /// Opens the log, asserts that it holds the expected entries from index 1 on, and returns their number.
-pub(crate) fn entries_in(folder: &Path) -> u64 {
-    let (log, recovered) = open_at(folder, log_config()).unwrap();
+pub(crate) fn entries_in(directory: &Path) -> u64 {
+    let (log, recovered) = open_at(directory, log_config()).unwrap();
     let last = recovered.outline.last();
     let mut next = 1;
     while next <= last.0 {
@@ -85,20 +85,20 @@ pub(crate) fn entries_in(folder: &Path) -> u64 {
 /// Entry point of the child process. Does nothing unless it was spawned by [`start`].
 #[test]
 fn child_process_writes_until_killed_or_failed() {
-    let Ok(folder) = std::env::var(DIRECTORY) else { return };
+    let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let plan = FaultPlan::default();
-    let folder = plan.over(Arc::new(RealFolder::open(Path::new(&folder)).unwrap()));
+    let directory = plan.over(Arc::new(RealFolder::open(Path::new(&directory)).unwrap()));
     let mut out = std::io::stdout();
     let fails = std::env::var(FAILS_AT).unwrap_or_default();
     let number = |kind| fails.strip_prefix(kind).map(|number| number.parse::<u64>().unwrap());
-    // Fail the following operations too: a single failure may only hit a spare that is being preallocated.
+    // Fail the following operations too: a single failure may only hit the preallocation of the next segment.
     let fail = |operation, at| {
         (at..at + 1000).for_each(|nth| plan.fail(operation, nth, Failure::Error(std::io::ErrorKind::Other)));
     };
     if let Some(at) = number("read ") {
         fail(Operation::Read, at);
     }
-    let (mut log, mut last) = match open_in(folder, log_config()) {
+    let (mut log, mut last) = match open_in(directory, log_config()) {
         Ok((log, recovered)) => (log, recovered.outline.last().0),
         Err(error) => return writeln!(out, "failed: {error}").unwrap(),
     };

@@ -12,32 +12,41 @@ use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::harness::*;
 
-/// Blocks threads while it is closed. The mutex holds whether the gate is closed, and the number of blocked threads.
+/// Blocks threads while it is closed. Clones share the state.
 #[derive(Clone, Default)]
-struct Gate(Arc<(Mutex<(bool, usize)>, Condvar)>);
+struct Gate {
+    state: Arc<Mutex<GateState>>,
+    changed: Arc<Condvar>,
+}
+
+#[derive(Default)]
+struct GateState {
+    is_closed: bool,
+    blocked_threads: usize,
+}
 
 impl Gate {
     fn close(&self) {
-        self.0.0.lock().unwrap().0 = true;
+        self.state.lock().unwrap().is_closed = true;
     }
 
     fn open(&self) {
-        self.0.0.lock().unwrap().0 = false;
-        self.0.1.notify_all();
+        self.state.lock().unwrap().is_closed = false;
+        self.changed.notify_all();
     }
 
     fn pass(&self) {
-        let mut state = self.0.0.lock().unwrap();
-        state.1 += 1;
-        self.0.1.notify_all();
-        state = self.0.1.wait_while(state, |(is_closed, _)| *is_closed).unwrap();
-        state.1 -= 1;
+        let mut state = self.state.lock().unwrap();
+        state.blocked_threads += 1;
+        self.changed.notify_all();
+        state = self.changed.wait_while(state, |state| state.is_closed).unwrap();
+        state.blocked_threads -= 1;
     }
 
     /// Blocks until a thread is waiting at the gate.
     fn wait_for_blocked_thread(&self) {
-        let state = self.0.0.lock().unwrap();
-        drop(self.0.1.wait_while(state, |(_, waiting)| *waiting == 0).unwrap());
+        let state = self.state.lock().unwrap();
+        drop(self.changed.wait_while(state, |state| state.blocked_threads == 0).unwrap());
     }
 }
 
@@ -50,7 +59,7 @@ struct Gates {
 
 impl Gates {
     /// Returns the log's directory on `disk`, with syncs and reads passing through the gates.
-    fn before(self, disk: &SimulatedDisk) -> Arc<dyn Folder> {
+    fn wrap(self, disk: &SimulatedDisk) -> Arc<dyn Folder> {
         with_listener(disk, move |operation, _| match operation {
             Operation::Sync => self.syncs.pass(),
             Operation::Read => self.reads.pass(),
@@ -59,12 +68,13 @@ impl Gates {
     }
 }
 
-/// Opens a threaded log, and waits until the spare is ready and the previous segment is sealed, so that only the writer thread syncs.
+/// Opens a threaded log, and waits until the next segment is preallocated and the previous segment is sealed (its end is
+/// marked), so that only the writer thread syncs.
 fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
     let gates = Gates { syncs: gate.clone(), reads: Gate::default() };
-    let folder = gates.before(disk);
+    let directory = gates.wrap(disk);
     let config = threaded_config().segment_bytes(2 << 20);
-    let (log, _) = open_in(folder, config).unwrap();
+    let (log, _) = open_in(directory, config).unwrap();
     while disk.bytes(segment(3)).is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
@@ -121,8 +131,8 @@ fn batches_queued_during_sync_share_next_sync() {
 fn stalled_reader_gets_original_entries_despite_recycling() {
     for first_index in [1, 9, 30] {
         let (disk, gates) = (SimulatedDisk::new(3), Gates::default());
-        let folder = gates.clone().before(&disk);
-        let (mut log, _) = open_in(folder, threaded_config()).unwrap();
+        let directory = gates.clone().wrap(&disk);
+        let (mut log, _) = open_in(directory, threaded_config()).unwrap();
         write_entries(&mut log, 1..=40, 500);
         gates.reads.close();
         let (reader, (sender, read)) = (log.reader(), channel());

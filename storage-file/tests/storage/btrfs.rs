@@ -51,15 +51,15 @@ fn btrfs_rollback_is_rejected() {
         eprintln!("skipped: no btrfs can be mounted here");
         return;
     };
-    let [now, before, gone] = ["now", "before", "gone"].map(|name| btrfs.path().join(name));
-    assert!(run("btrfs", &["subvolume", "create", &text(&now)]));
-    let log = now.join("log");
+    let [live, snapshot, replaced] = ["now", "before", "gone"].map(|name| btrfs.path().join(name));
+    assert!(run("btrfs", &["subvolume", "create", &text(&live)]));
+    let log = live.join("log");
     attach(&log, RecoveryMode::Strict).unwrap();
-    assert!(run("btrfs", &["subvolume", "snapshot", &text(&now), &text(&before)]));
+    assert!(run("btrfs", &["subvolume", "snapshot", &text(&live), &text(&snapshot)]));
     attach(&log, RecoveryMode::Strict).unwrap();
 
-    rename(&now, gone).unwrap();
-    rename(before, now).unwrap();
+    rename(&live, replaced).unwrap();
+    rename(snapshot, live).unwrap();
     let refused = attach(&log, RecoveryMode::Strict).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "volume", .. }), "{refused}");
 }

@@ -46,8 +46,8 @@ pub(crate) fn run_incarnation_with(
     let mut next = observed.acked;
     while next < batches.len() {
         // Sometimes submit a write group that spans several segments.
-        let most = if prng.below(4) == 0 { 40 } else { 4 };
-        for _ in 0..=prng.below(most) {
+        let batches_max = if prng.below(4) == 0 { 40 } else { 4 };
+        for _ in 0..=prng.below(batches_max) {
             let Some(batch) = batches.get(next) else { break };
             next += 1;
             if log.submit(WriteSeq(next as u64), batch.clone()).is_err() {

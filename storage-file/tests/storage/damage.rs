@@ -10,7 +10,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use crate::harness::*;
 
 /// Returns a cleanly closed log of several segments, and the batches written to it.
-fn written() -> (SimulatedDisk, Vec<Batch>) {
+fn written_log() -> (SimulatedDisk, Vec<Batch>) {
     let batches = batches(11, 40);
     let (disk, mut log) = new_log(11, inline_config());
     assert!(write_each(&mut log, 1, &batches).1.is_none());
@@ -25,7 +25,7 @@ fn files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// Outcome of opening a damaged log.
-enum Found {
+enum Outcome {
     Everything,
     Refused { file: PathBuf, offset: u64 },
 }
@@ -36,24 +36,24 @@ fn open_damaged(
     batches: &[Batch],
     file: &Path,
     how: impl FnOnce(&mut Vec<u8>),
-) -> Found {
+) -> Outcome {
     let copy = disk.fork(1);
     copy.damage(file, how);
     open_copy(&copy, batches)
 }
 
 /// Opens the log, and asserts that it either holds all `batches` or is rejected without changes.
-fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Found {
+fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Outcome {
     let before = files(copy);
     match open(copy, inline_config()) {
         Ok((log, recovered)) => {
             assert_eq!(check(&log, &recovered, batches, batches.len()), Ok(batches.len()));
-            Found::Everything
+            Outcome::Everything
         }
         Err(StorageError::Corrupt { file, offset, problem }) => {
             assert!(!problem.is_empty());
             assert!(files(copy) == before, "a refused log is not changed");
-            Found::Refused { file, offset }
+            Outcome::Refused { file, offset }
         }
         Err(error) => panic!("{error}"),
     }
@@ -67,12 +67,12 @@ fn offsets(bytes: &[u8]) -> impl Iterator<Item = usize> + '_ {
 #[test]
 #[ignore = "takes long"]
 fn bit_flip_at_any_byte_is_rejected_or_harmless() {
-    let (disk, batches) = written();
+    let (disk, batches) = written_log();
     let mut refused = 0;
     for (path, bytes) in files(&disk) {
         for at in offsets(&bytes) {
             let found = open_damaged(&disk, &batches, &path, |bytes| bytes[at] ^= 1 << (at % 8));
-            if let Found::Refused { file, offset } = found {
+            if let Outcome::Refused { file, offset } = found {
                 refused += 1;
                 assert_eq!(file, path);
                 assert!(offset <= at as u64);
@@ -85,12 +85,12 @@ fn bit_flip_at_any_byte_is_rejected_or_harmless() {
 #[test]
 #[ignore = "takes long"]
 fn file_truncated_at_any_byte_is_rejected_or_harmless() {
-    let (disk, batches) = written();
+    let (disk, batches) = written_log();
     let mut refused = 0;
     for (path, bytes) in files(&disk) {
         for len in offsets(&bytes) {
             let found = open_damaged(&disk, &batches, &path, |bytes| bytes.truncate(len));
-            refused += usize::from(matches!(found, Found::Refused { .. }));
+            refused += usize::from(matches!(found, Outcome::Refused { .. }));
         }
     }
     assert!(refused > 1000, "{refused}");
@@ -98,7 +98,7 @@ fn file_truncated_at_any_byte_is_rejected_or_harmless() {
 
 #[test]
 fn zeroed_sector_is_rejected_or_harmless() {
-    let (disk, batches) = written();
+    let (disk, batches) = written_log();
     for (path, bytes) in files(&disk) {
         for start in (0..bytes.len()).step_by(512) {
             let end = bytes.len().min(start + 512);
@@ -109,25 +109,26 @@ fn zeroed_sector_is_rejected_or_harmless() {
 
 #[test]
 fn missing_or_swapped_file_is_rejected() {
-    let (disk, batches) = written();
+    let (disk, batches) = written_log();
     let (files, segments) = (files(&disk), segments(&disk));
+    // The last file is a spare: a preallocated segment without data. `PLACE` only detects copies. Neither file is required.
     let spare = segments.last();
-    let is_missed = |path: &&PathBuf| {
+    let is_required = |path: &&PathBuf| {
         Some(*path) != spare && !path.ends_with("PLACE") && path.extension().is_none_or(|it| it != "new")
     };
-    for path in files.keys().filter(is_missed) {
+    for path in files.keys().filter(is_required) {
         let copy = disk.fork(2);
         copy.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
         match open_copy(&copy, &batches) {
-            Found::Refused { file, .. } => assert_eq!(file, *path),
-            Found::Everything => panic!("{}", path.display()),
+            Outcome::Refused { file, .. } => assert_eq!(file, *path),
+            Outcome::Everything => panic!("{}", path.display()),
         }
     }
     for pair in segments.windows(2) {
         let copy = disk.fork(3);
         copy.damage(&pair[0], |bytes| bytes.clone_from(&files[&pair[1]]));
         copy.damage(&pair[1], |bytes| bytes.clone_from(&files[&pair[0]]));
-        assert!(matches!(open_copy(&copy, &batches), Found::Refused { .. }));
+        assert!(matches!(open_copy(&copy, &batches), Outcome::Refused { .. }));
     }
 }
 
@@ -179,11 +180,11 @@ fn last_write_damaged_is_rejected_only_after_end_marker() {
         write_entries(&mut log, 1..=1, 40);
         let path = segment(2);
         if marked {
-            // Watch the segment's content. Counting writes would not work, because the spare is preallocated at the same time.
-            let written = |bytes: Vec<u8>| bytes.iter().rposition(|byte| *byte != 0);
-            let end = written(disk.bytes(&path).unwrap());
+            // Watch the segment's content. Counting writes would not work, because the next segment is preallocated at the same time.
+            let last_written_byte = |bytes: Vec<u8>| bytes.iter().rposition(|byte| *byte != 0);
+            let end = last_written_byte(disk.bytes(&path).unwrap());
             for _ in 0..1000 {
-                if written(disk.bytes(&path).unwrap()) != end {
+                if last_written_byte(disk.bytes(&path).unwrap()) != end {
                     break;
                 }
                 std::thread::sleep(std::time::Duration::from_millis(5));

@@ -37,7 +37,7 @@ fn restarts_on_fat_do_not_accumulate_files() {
             _ => disk.crash(),
         }
     }
-    // The count includes segment 1, which has only a header, and a spare.
+    // The count includes segment 1, which has only a header, and the preallocated next segment.
     let segments = segments(&disk);
     assert!(segments.len() <= 5, "{segments:?}");
 }
@@ -45,7 +45,7 @@ fn restarts_on_fat_do_not_accumulate_files() {
 #[test]
 #[ignore = "takes long"]
 fn power_loss_on_fat_keeps_acknowledged_batches() {
-    let mut continued = 0;
+    let mut resumed = 0;
     for seed in 0..3 {
         let batches = batches(seed + 200, 60);
         for power_off_at in 1..400 {
@@ -55,7 +55,7 @@ fn power_loss_on_fat_keeps_acknowledged_batches() {
                 let before = segments(&disk);
                 power_fails_in(&disk, if incarnation == 0 { power_off_at } else { 1 + prng.below(60) });
                 run_incarnation_with(log_config(), &disk, &batches, &mut observed, &mut prng);
-                continued += u32::from(before.len() > 2 && segments(&disk) == before);
+                resumed += u32::from(before.len() > 2 && segments(&disk) == before);
                 if prng.below(3) == 0 { disk.kill() } else { disk.crash() }
             }
             let (log, recovered) = open(&disk, log_config()).unwrap();
@@ -63,11 +63,11 @@ fn power_loss_on_fat_keeps_acknowledged_batches() {
             assert!(found.is_ok(), "{seed} {power_off_at}: {found:?} {:?}", disk.names(DIRECTORY));
         }
     }
-    assert!(continued > 500, "{continued}");
+    assert!(resumed > 500, "{resumed}");
 }
 
 /// Returns a log that was closed twice, resumed in the same segment and then killed, and the batches written to it.
-fn continued() -> (SimulatedDisk, Vec<Batch>) {
+fn resumed_log() -> (SimulatedDisk, Vec<Batch>) {
     let disk = fat(2);
     let mut batches = Vec::new();
     for incarnation in 0..3 {
@@ -86,10 +86,10 @@ fn continued() -> (SimulatedDisk, Vec<Batch>) {
 #[test]
 #[ignore = "takes long"]
 fn resumed_segment_damaged_is_rejected_or_reported() {
-    let (disk, batches) = continued();
+    let (disk, batches) = resumed_log();
     let bytes = disk.bytes(segment(2)).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-    let (mut refused, mut cut) = (0, 0);
+    let (mut refused, mut truncated) = (0, 0);
     let sectors = (0..end).step_by(512).map(|at| (at, 512));
     for (at, len) in sectors.chain((0..end).step_by(7).map(|at| (at, 1))) {
         let copy = disk.fork(at as u64);
@@ -102,19 +102,19 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
                     found == batches.len() || !recovered.notes.is_empty(),
                     "{at}: truncated without a warning"
                 );
-                cut += usize::from(found < batches.len());
+                truncated += usize::from(found < batches.len());
             }
             Err(StorageError::Corrupt { .. }) => refused += 1,
             Err(error) => panic!("{at}: {error}"),
         }
     }
-    assert!(refused > 100 && cut > 10, "{refused} refused, {cut} cut");
+    assert!(refused > 100 && truncated > 10, "{refused} refused, {truncated} cut");
 }
 
 /// A program of the older version would misread newer batches in that segment.
 #[test]
 fn segment_of_older_version_is_not_resumed() {
-    let (disk, _) = continued();
+    let (disk, _) = resumed_log();
     disk.damage(segment(2), |bytes| {
         (bytes[8], bytes[10]) = (4, 4);
         fix_checksums(bytes);

@@ -13,7 +13,7 @@ use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::*;
 
-fn one_entry(index: u64) -> Batch {
+fn one_entry_batch(index: u64) -> Batch {
     put([entry(index, 1, 500)])
 }
 
@@ -26,7 +26,7 @@ fn submit(log: &mut FileLog, seq: u64, batch: Batch) -> bool {
 /// Submits entries from the index `from` until an entry has to wait. Returns the last durable index.
 fn fill(log: &mut FileLog, from: u64) -> u64 {
     for index in from.. {
-        if !submit(log, index, one_entry(index)) {
+        if !submit(log, index, one_entry_batch(index)) {
             return index - 1;
         }
     }
@@ -41,7 +41,7 @@ fn batches_on_full_disk_wait_in_order_until_space() {
     let durable = fill(&mut log, 1);
     assert!(durable > 20, "{durable}");
     assert_ne!(log.room(), DiskSpace::Ample);
-    assert!(!submit(&mut log, durable + 2, one_entry(durable + 2)));
+    assert!(!submit(&mut log, durable + 2, one_entry_batch(durable + 2)));
     assert_eq!(read_all(&log).unwrap().len() as u64, durable, "readers must not see waiting batches");
     plan.set_room(None);
     assert!(matches!(poll(&mut log), Poll::Ready(Ok(seq)) if seq == WriteSeq(durable + 2)));
@@ -62,7 +62,7 @@ fn full_disk_is_reported_while_votes_and_compactions_fit() {
 }
 
 fn check_full_disk_reported_early(scale: usize) {
-    let one_entry = |index| put([entry(index, 1, 500 * scale)]);
+    let one_entry_batch = |index| put([entry(index, 1, 500 * scale)]);
     // An eighth of a segment is reserved. Sector padding may take 512 bytes of the reserve.
     let config = inline_config().segment_bytes(16 * 1024 * scale as u64);
     let (disk, plan, mut log) = new_faulty_log(2, config);
@@ -70,11 +70,11 @@ fn check_full_disk_reported_early(scale: usize) {
     let mut last = 0;
     while log.room() == DiskSpace::Ample {
         last += 1;
-        assert!(submit(&mut log, last, one_entry(last)), "no batch waits while space is ample");
+        assert!(submit(&mut log, last, one_entry_batch(last)), "no batch waits while space is ample");
     }
     while log.room() == DiskSpace::Scarce {
         last += 1;
-        assert!(submit(&mut log, last, one_entry(last)), "no batch waits while space is scarce");
+        assert!(submit(&mut log, last, one_entry_batch(last)), "no batch waits while space is scarce");
     }
     assert_eq!(log.room(), DiskSpace::Spent);
     for round in 0..10 {
@@ -84,7 +84,7 @@ fn check_full_disk_reported_early(scale: usize) {
     plan.set_room(Some(0));
     assert!(submit(&mut log, last + 20, Batch::from_iter([compact(last - 1, 1)])));
     for more in 1..8 {
-        assert!(submit(&mut log, last + 20 + more, one_entry(last + more)), "{more}");
+        assert!(submit(&mut log, last + 20 + more, one_entry_batch(last + more)), "{more}");
     }
     assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
@@ -93,7 +93,7 @@ fn check_full_disk_reported_early(scale: usize) {
     assert_eq!(recovered.outline.hard_state.as_deref(), Some(&9_u64.to_le_bytes()[..]));
 }
 
-/// The partly preallocated spare is deleted, so that the current segment can be extended.
+/// The spare (the next segment file) is partly preallocated. It is deleted, so that the current segment can be extended.
 #[test]
 fn large_batch_takes_space_of_partial_spare() {
     let (_, plan, mut log) = new_faulty_log(6, inline_config().segment_bytes(16 << 20));
@@ -113,7 +113,7 @@ fn idle_log_reports_freed_space() {
         let mut last = 0;
         while log.room() == DiskSpace::Ample {
             last += 1;
-            log.submit(WriteSeq(last), one_entry(last)).unwrap();
+            log.submit(WriteSeq(last), one_entry_batch(last)).unwrap();
             std::thread::sleep(Duration::from_millis(1));
         }
         for vote in 1..=votes {
@@ -136,7 +136,7 @@ fn threaded_log_resumes_when_space_returns() {
     let (disk, plan, mut log) = new_faulty_log(3, threaded_config());
     plan.set_room(Some(30_000));
     for index in 1..=200 {
-        log.submit(WriteSeq(index), one_entry(index)).unwrap();
+        log.submit(WriteSeq(index), one_entry_batch(index)).unwrap();
     }
     while log.room() == DiskSpace::Ample {
         std::thread::sleep(Duration::from_millis(1));
@@ -151,7 +151,7 @@ fn threaded_log_resumes_when_space_returns() {
 #[test]
 #[ignore = "takes long"]
 fn power_loss_on_full_disk_keeps_acknowledged_prefix() {
-    let batches: Vec<Batch> = (1..=60).map(one_entry).collect();
+    let batches: Vec<Batch> = (1..=60).map(one_entry_batch).collect();
     let mut waited = 0;
     for power_off_at in 1.. {
         let disk = SimulatedDisk::new(power_off_at);
@@ -187,7 +187,7 @@ fn power_loss_on_full_disk_keeps_acknowledged_prefix() {
 /// btrfs is copy-on-write, so even an overwrite needs free space. Retrying such a write is safe: the same bytes go to the same offset.
 #[test]
 fn any_write_without_space_is_retried() {
-    let batches: Vec<Batch> = (1..=40).map(one_entry).collect();
+    let batches: Vec<Batch> = (1..=40).map(one_entry_batch).collect();
     for nth in 1.. {
         let (disk, plan, mut log) = new_faulty_log(nth, inline_config());
         let before = plan.count(Operation::Write);
@@ -253,11 +253,11 @@ struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
     fn mount() -> Option<Self> {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=2m", "quorate-test"]).arg(folder.path());
+        mount.args(["-t", "tmpfs", "-o", "size=2m", "quorate-test"]).arg(directory.path());
         match mount.output() {
-            Ok(output) if output.status.success() => Some(Self(folder)),
+            Ok(output) if output.status.success() => Some(Self(directory)),
             refused => {
                 println!("skipped: a small file system cannot be mounted here: {refused:?}");
                 None
@@ -289,32 +289,32 @@ fn durable_or_full(log: &mut FileLog) -> bool {
 #[test]
 fn full_tmpfs_delays_writes_until_space_returns() {
     let Some(disk) = SmallDisk::mount() else { return };
-    let folder = disk.0.path().join("log");
+    let directory = disk.0.path().join("log");
     let config = FileLogConfig::default().segment_bytes(64 << 10);
-    let (mut log, _) = open_at(&folder, config).unwrap();
+    let (mut log, _) = open_at(&directory, config).unwrap();
     let ballast = disk.0.path().join("ballast");
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();
-    let (mut last, mut waits) = (0, false);
+    let (mut last, mut is_waiting) = (0, false);
     while log.room() == DiskSpace::Ample {
         last += 1;
-        log.submit(WriteSeq(last), one_entry(last)).unwrap();
-        waits = !durable_or_full(&mut log);
+        log.submit(WriteSeq(last), one_entry_batch(last)).unwrap();
+        is_waiting = !durable_or_full(&mut log);
     }
     assert!(Path::new(&ballast).exists() && last > 100, "{last}");
     log.submit(WriteSeq(last + 1), [hard_state(7)].into_iter().collect()).unwrap();
     // Preallocation runs concurrently. An entry may reach the end of the segment before the full disk is reported, and then blocks all
     // later batches.
-    if !waits {
+    if !is_waiting {
         assert_eq!(durable(&mut log).unwrap(), WriteSeq(last + 1), "votes get through");
     }
     std::fs::remove_file(&ballast).unwrap();
-    while waits && durable(&mut log).unwrap() < WriteSeq(last + 1) {}
+    while is_waiting && durable(&mut log).unwrap() < WriteSeq(last + 1) {}
     while log.room() != DiskSpace::Ample {
         std::thread::sleep(Duration::from_millis(5));
     }
     for index in last + 1..last + 400 {
-        write(&mut log, index + 1, one_entry(index));
+        write(&mut log, index + 1, one_entry_batch(index));
     }
     drop(log);
-    assert_eq!(open_at(&folder, config).unwrap().1.outline.last(), Index(last + 399));
+    assert_eq!(open_at(&directory, config).unwrap().1.outline.last(), Index(last + 399));
 }

@@ -16,7 +16,7 @@ use crc32c::crc32c;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
 
-use crate::groups::host::{Host, small, snapshot_directories, write_groups};
+use crate::groups::host::{Host, small_config, snapshot_directories, write_groups};
 use crate::harness::*;
 
 const SHORT_RUNS: u64 = 15_000;
@@ -26,12 +26,13 @@ const SNAPSHOTS: &str = "snapshots";
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 fn files(disk: &SimulatedDisk) -> Files {
-    let of = |folder: PathBuf| disk.names(&folder).into_iter().map(move |name| folder.join(name));
-    let paths = of(DIRECTORY.into()).chain(of(Path::new(DIRECTORY).join(SNAPSHOTS)));
-    let of_groups =
+    let paths_in =
+        |directory: PathBuf| disk.names(&directory).into_iter().map(move |name| directory.join(name));
+    let paths = paths_in(DIRECTORY.into()).chain(paths_in(Path::new(DIRECTORY).join(SNAPSHOTS)));
+    let group_directories =
         snapshot_directories(disk).into_iter().map(|name| Path::new(DIRECTORY).join(SNAPSHOTS).join(name));
-    let paths = paths.chain(of_groups.flat_map(of));
-    // `LOCK` belongs to a process, and `PLACE` to the directory in which the log was written.
+    let paths = paths.chain(group_directories.flat_map(paths_in));
+    // `LOCK` belongs to a process, and `PLACE`, which detects copies, to the directory in which the log was written.
     let paths = paths.filter(|path| !path.ends_with("LOCK") && !path.ends_with("PLACE"));
     paths.filter_map(|path| Some((path.clone(), disk.bytes(path)?))).collect()
 }
@@ -39,11 +40,11 @@ fn files(disk: &SimulatedDisk) -> Files {
 fn disk_with(files: &Files) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     for (path, bytes) in files {
-        let folder: std::sync::Arc<dyn Folder> = disk.folder(path.parent().unwrap());
-        let file = folder.create(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        let directory: std::sync::Arc<dyn Folder> = disk.folder(path.parent().unwrap());
+        let file = directory.create(path.file_name().unwrap().to_str().unwrap()).unwrap();
         file.write_at(bytes, 0).unwrap();
         file.sync().unwrap();
-        folder.sync().unwrap();
+        directory.sync().unwrap();
     }
     disk
 }
@@ -191,7 +192,7 @@ fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
 /// Recomputes all checksums of a segment as far as its batches can be parsed, so that mutations reach the code behind the checksum
 /// checks. Follows `docs/log-format.md`.
 pub(crate) fn fix_checksums(bytes: &mut [u8]) {
-    // Skip spares.
+    // Skip spares: preallocated segment files without a header.
     if bytes.len() < 4096 || bytes[..4] != *b"QRMW" {
         return;
     }
@@ -215,14 +216,14 @@ pub(crate) fn fix_checksums(bytes: &mut [u8]) {
                 let copy = bytes[payload + 32..payload + len].to_vec();
                 put_crc(bytes, payload + 4, &[&copy]);
             }
-            let guarded = if bytes[operation] == 1 { len.min(72) } else { len };
+            let covered_len = if bytes[operation] == 1 { len.min(72) } else { len };
             if !is_alone {
                 let checksums = fix_entry_checksums(&mut bytes[payload..payload + len]);
-                let has_own = bytes[operation + 1] != 0;
-                let bodies = bytes[payload + guarded..payload + len].to_vec();
-                put_crc(bytes, operation + 12, &[if has_own { &checksums } else { &bodies }]);
+                let has_own_checksums = bytes[operation + 1] != 0;
+                let bodies = bytes[payload + covered_len..payload + len].to_vec();
+                put_crc(bytes, operation + 12, &[if has_own_checksums { &checksums } else { &bodies }]);
             }
-            let copy = bytes[operation..payload + guarded].to_vec();
+            let copy = bytes[operation..payload + covered_len].to_vec();
             let bodies = if is_alone { &[] } else { &copy[12..16] };
             put_crc(bytes, operation + 8, &[&salt, &copy[..8], &copy[16..], bodies]);
             headers.extend_from_slice(&bytes[operation..payload]);
@@ -272,7 +273,7 @@ fn read(disk: &SimulatedDisk) -> Outcome {
 /// store ID.
 fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
-    let mut host = match Host::open_in(disk.folder(DIRECTORY), small()) {
+    let mut host = match Host::open_in(disk.folder(DIRECTORY), small_config()) {
         Ok(host) => host,
         Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
             assert!(files(disk) == before, "a rejected log must be unchanged");
@@ -282,12 +283,12 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
     };
     let contents = |host: &mut Host| {
         let groups = host.groups();
-        let of_group = |group| {
+        let group_contents = |group| {
             let (recovered, entries) = (host.restart(group), host.entries(group));
             assert!(matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })), "{entries:?}");
             (group, recovered.store, recovered.outline, entries.ok(), host.snapshot(group).ok())
         };
-        groups.into_iter().map(of_group).collect::<Vec<_>>()
+        groups.into_iter().map(group_contents).collect::<Vec<_>>()
     };
     let found = contents(&mut host);
     drop(host);

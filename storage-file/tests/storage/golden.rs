@@ -13,18 +13,18 @@ use crate::groups::host::{Host, write_groups};
 use crate::harness::*;
 use crate::snapshots;
 
-fn folder(version: &str) -> PathBuf {
+fn golden_path(version: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(version)
 }
 
 /// Formats a log's content as text that does not depend on the crate's types.
-fn description(outline: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> String {
+fn description(summary: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> String {
     let mut text = String::new();
     let generation = |generation: Generation| format!("{}.{}", generation.round, generation.node.0);
-    writeln!(text, "hard state {:?}", outline.hard_state.as_deref()).unwrap();
-    writeln!(text, "compacted {} {}", outline.compacted, generation(outline.compacted_generation)).unwrap();
-    writeln!(text, "watermark {}", outline.watermark).unwrap();
-    let mark = outline.snapshot.as_ref().map(|mark| (mark.index.0, generation(mark.generation)));
+    writeln!(text, "hard state {:?}", summary.hard_state.as_deref()).unwrap();
+    writeln!(text, "compacted {} {}", summary.compacted, generation(summary.compacted_generation)).unwrap();
+    writeln!(text, "watermark {}", summary.watermark).unwrap();
+    let mark = summary.snapshot.as_ref().map(|mark| (mark.index.0, generation(mark.generation)));
     writeln!(text, "snapshot {mark:?} of {} bytes, {:08x}", snapshot.len(), crc32c::crc32c(snapshot))
         .unwrap();
     for entry in entries {
@@ -69,21 +69,23 @@ fn golden_logs_of_every_version_match_description() {
     if let Ok(version) = std::env::var("QUORATE_WRITE_GOLDEN") {
         let has_groups = version.ends_with("groups");
         if has_groups {
-            write_groups(|| Host::at(&folder(&version)));
+            write_groups(|| Host::at(&golden_path(&version)));
         } else {
-            write(&folder(&version));
+            write(&golden_path(&version));
         }
         // These files are specific to the directory in which they were written.
-        ["LOCK", "PLACE"].iter().for_each(|name| std::fs::remove_file(folder(&version).join(name)).unwrap());
+        ["LOCK", "PLACE"]
+            .iter()
+            .for_each(|name| std::fs::remove_file(golden_path(&version).join(name)).unwrap());
         let scratch = tempfile::tempdir().unwrap();
-        copy_directory(&folder(&version), scratch.path());
+        copy_directory(&golden_path(&version), scratch.path());
         let expected = if has_groups { describe_groups(scratch.path()) } else { describe(scratch.path()) };
-        std::fs::write(folder(&version).with_extension("txt"), expected).unwrap();
+        std::fs::write(golden_path(&version).with_extension("txt"), expected).unwrap();
     }
     for version in ["v2", "v3", "v4", "v5"] {
         let scratch = tempfile::tempdir().unwrap();
-        copy_directory(&folder(version), scratch.path());
-        let expected = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
+        copy_directory(&golden_path(version), scratch.path());
+        let expected = std::fs::read_to_string(golden_path(version).with_extension("txt")).unwrap();
         // The first open continues the log in the current format, and the second open reads the result.
         for _ in 0..2 {
             assert_eq!(describe(scratch.path()), expected, "{version}");
@@ -95,8 +97,8 @@ fn golden_logs_of_every_version_match_description() {
 #[test]
 fn golden_shared_log_matches_description() {
     let scratch = tempfile::tempdir().unwrap();
-    copy_directory(&folder("v6-groups"), scratch.path());
-    let expected = std::fs::read_to_string(folder("v6-groups.txt")).unwrap();
+    copy_directory(&golden_path("v6-groups"), scratch.path());
+    let expected = std::fs::read_to_string(golden_path("v6-groups.txt")).unwrap();
     for _ in 0..2 {
         assert_eq!(describe_groups(scratch.path()), expected);
     }
@@ -107,8 +109,8 @@ fn golden_shared_log_matches_description() {
 fn golden_single_logs_open_as_shared_log_with_group_0() {
     for version in ["v2", "v3", "v4", "v5"] {
         let scratch = tempfile::tempdir().unwrap();
-        copy_directory(&folder(version), scratch.path());
-        let expected = std::fs::read_to_string(folder(version).with_extension("txt")).unwrap();
+        copy_directory(&golden_path(version), scratch.path());
+        let expected = std::fs::read_to_string(golden_path(version).with_extension("txt")).unwrap();
         let as_host = describe_groups(scratch.path());
         let store = open_at(scratch.path(), inline_config()).unwrap().1.store;
         assert_eq!(as_host, format!("group 0, store {store}\n{expected}"), "{version}");

@@ -50,9 +50,9 @@ pub(crate) fn open(disk: &SimulatedDisk, config: FileLogConfig) -> Opened {
     open_in(disk.folder(DIRECTORY), config)
 }
 
-/// Opens and attaches the log in `folder`.
-pub(crate) fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Opened {
-    attached(FileLog::open_in_with_config(folder, config)?)
+/// Opens and attaches the log in `directory`.
+pub(crate) fn open_in(directory: Arc<dyn Folder>, config: FileLogConfig) -> Opened {
+    attached(FileLog::open_in_with_config(directory, config)?)
 }
 
 /// Opens and attaches the log in a real directory.
@@ -106,7 +106,7 @@ pub(crate) fn segment(seq: u64) -> PathBuf {
     Path::new(DIRECTORY).join(format!("{seq:016x}.wal"))
 }
 
-/// Returns the paths of all segment files, oldest first, including segment 1 and the spare.
+/// Returns the paths of all segment files, oldest first, including segment 1 and the spare (the preallocated next segment).
 pub(crate) fn segments(disk: &SimulatedDisk) -> Vec<PathBuf> {
     let names = disk.names(DIRECTORY).into_iter().filter(|name| name.strip_suffix(".wal").is_some());
     names.map(|name| Path::new(DIRECTORY).join(name)).collect()
@@ -218,7 +218,9 @@ pub(crate) fn entry(index: u64, round: u64, bytes: usize) -> Entry {
 }
 
 fn membership_entry(index: u64, round: u64) -> Entry {
-    let body = Membership::of_voters([NodeId(1), NodeId(2), NodeId(index)]).expect("a few members").encode();
+    let body = Membership::of_voters([NodeId(1), NodeId(2), NodeId(index)])
+        .expect("the membership is within the size limit")
+        .encode();
     let mut entry = Entry::new(EntryKind::Membership, 0, ProposalId::default(), LogTime(1), body);
     entry.index = Index(index);
     entry.generation = Generation::new(round, NodeId(1));
@@ -258,7 +260,8 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
             3 if last > compacted + 4 => {
                 compacted += 1 + prng.below(last - compacted - 1);
                 let (index, generation) = (Index(compacted), Generation::new(round, NodeId(1)));
-                let membership = Membership::of_voters([NodeId(1)]).expect("a few members");
+                let membership =
+                    Membership::of_voters([NodeId(1)]).expect("the membership is within the size limit");
                 batch.push(Op::SnapshotMark(SnapshotMark { index, generation, membership }));
                 batch.push(compact(compacted, round));
             }

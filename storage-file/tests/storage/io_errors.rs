@@ -69,7 +69,7 @@ fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) ->
 #[ignore = "takes long"]
 fn io_error_at_any_operation_keeps_acknowledged_batches() {
     for power_fails in [false, true] {
-        for (operation, failure, least) in [
+        for (operation, failure, failed_runs_min) in [
             (Operation::Write, Failure::Error(ErrorKind::Other), 30),
             (Operation::Write, Failure::ShortWrite(ErrorKind::Other), 30),
             // A write to a full disk is retried, except while the log is being opened.
@@ -80,7 +80,7 @@ fn io_error_at_any_operation_keeps_acknowledged_batches() {
             (Operation::Name, Failure::Error(ErrorKind::Other), 5),
         ] {
             let failed = fail_everywhere(operation, failure, power_fails);
-            assert!(failed >= least, "{operation:?} {failure:?}: {failed}");
+            assert!(failed >= failed_runs_min, "{operation:?} {failure:?}: {failed}");
         }
     }
 }

@@ -8,17 +8,17 @@ use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
 
 use crate::fuzz::put_crc;
-use crate::groups::host::{Host, small};
+use crate::groups::host::{Host, small_config};
 use crate::harness::*;
 
 const STORE: u128 = 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef;
 const SALT: u64 = 0xfeed_5a17;
 
-fn file(folder: &dyn Folder, name: &str, bytes: &[u8]) {
-    let file = folder.create(name).unwrap();
+fn file(directory: &dyn Folder, name: &str, bytes: &[u8]) {
+    let file = directory.create(name).unwrap();
     file.write_at(bytes, 0).unwrap();
     file.sync().unwrap();
-    folder.sync().unwrap();
+    directory.sync().unwrap();
 }
 
 fn identity_file(version: u32) -> Vec<u8> {
@@ -110,9 +110,9 @@ fn segment_of(version: u16, batches: &[&[Vec<u8>]]) -> Vec<u8> {
     bytes[..88].copy_from_slice(&header);
     bytes[2048..2136].copy_from_slice(&header);
     for (seq, operations) in (1..).zip(batches.iter().chain([&&[][..]])) {
-        let (encoded, own) = batch(bytes.len() as u64, seq, seq - 1, checksum, operations);
+        let (encoded, header_checksum) = batch(bytes.len() as u64, seq, seq - 1, checksum, operations);
         bytes.extend(encoded);
-        checksum = own;
+        checksum = header_checksum;
     }
     bytes.resize(8192, 0xaa);
     bytes
@@ -141,6 +141,7 @@ fn segment_file() -> Vec<u8> {
     segment_of(5, &[&first, &second])
 }
 
+/// Returns a spare: a preallocated segment file whose header is not written yet.
 fn spare_file() -> Vec<u8> {
     let mut bytes = vec![0xaa; 8192];
     bytes[..4096].fill(0);
@@ -153,19 +154,21 @@ fn spare_file() -> Vec<u8> {
 #[test]
 fn log_built_from_specification_is_read() {
     let disk = SimulatedDisk::new(1);
-    let folder = disk.folder(DIRECTORY);
-    file(&*folder, "IDENTITY", &identity_file(1));
-    file(&*folder, "0000000000000001.wal", &segment_file());
-    file(&*folder, "0000000000000002.wal", &spare_file());
+    let directory = disk.folder(DIRECTORY);
+    file(&*directory, "IDENTITY", &identity_file(1));
+    file(&*directory, "0000000000000001.wal", &segment_file());
+    file(&*directory, "0000000000000002.wal", &spare_file());
     let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.notes, Vec::<String>::new());
     assert_eq!((recovered.store, recovered.is_substitute), (StoreId(STORE), false));
-    let outline = recovered.outline;
-    assert_eq!(outline.hard_state, Some(Bytes::from_static(b"a vote")));
-    assert_eq!((outline.compacted, outline.watermark, outline.last()), (Index(1), Index(2), Index(5)));
-    let (generation, membership) =
-        (Generation::new(3, NodeId(1)), Membership::of_voters([NodeId(7)]).expect("a few members"));
-    assert_eq!(outline.snapshot, Some(SnapshotMark { index: Index(1), generation, membership }));
+    let summary = recovered.outline;
+    assert_eq!(summary.hard_state, Some(Bytes::from_static(b"a vote")));
+    assert_eq!((summary.compacted, summary.watermark, summary.last()), (Index(1), Index(2), Index(5)));
+    let (generation, membership) = (
+        Generation::new(3, NodeId(1)),
+        Membership::of_voters([NodeId(7)]).expect("the membership is within the size limit"),
+    );
+    assert_eq!(summary.snapshot, Some(SnapshotMark { index: Index(1), generation, membership }));
     assert_eq!(
         read_all(&log).unwrap(),
         [entry(2, 3, 21), entry(3, 3, 21), entry(4, 3, 21), entry(5, 3, 300)]
@@ -232,7 +235,8 @@ fn invalid_log_operations_are_rejected() {
         (operation(8, &[0; 13]), "longer than its kind allows"),
         (operation(9, &[0; 12]), "written by a newer version"),
     ] {
-        let refusal = Host::open_in(shared_log_disk(&[&[wrong]]).folder(DIRECTORY), small()).err().unwrap();
+        let refusal =
+            Host::open_in(shared_log_disk(&[&[wrong]]).folder(DIRECTORY), small_config()).err().unwrap();
         assert!(refusal.to_string().contains(words), "{refusal}");
     }
 }

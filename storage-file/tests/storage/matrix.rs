@@ -15,10 +15,10 @@ use crate::harness::*;
 /// Counts of the outcomes of opening damaged logs.
 #[derive(Default, Debug)]
 struct Tally {
-    whole: u64,
+    intact: u64,
     refused: u64,
     /// Number of logs whose last batch was truncated with a warning.
-    cut: u64,
+    truncated: u64,
 }
 
 /// An intact log to damage, and the batches written to it.
@@ -26,14 +26,14 @@ struct Subject {
     disk: SimulatedDisk,
     batches: Vec<Batch>,
     /// Number of batches that a later batch or end marker confirms as durable.
-    covered: usize,
+    confirmed: usize,
 }
 
 /// Origin of the segment files: newly created, or recycled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Files {
     New,
-    Used,
+    Recycled,
 }
 
 /// Returns the index of the next entry after `batches`.
@@ -42,7 +42,13 @@ fn next_index(batches: &[Batch]) -> u64 {
 }
 
 /// Writes random batches until the log has `count` segments.
-fn grow(disk: &SimulatedDisk, log: &mut FileLog, batches: &mut Vec<Batch>, count: usize, prng: &mut Prng) {
+fn write_until_segments(
+    disk: &SimulatedDisk,
+    log: &mut FileLog,
+    batches: &mut Vec<Batch>,
+    count: usize,
+    prng: &mut Prng,
+) {
     let mut first = next_index(batches);
     while segments(disk).len() < count {
         let mut batch = put([first, first + 1].map(|index| entry(index, 1, 20 + prng.below(300) as usize)));
@@ -67,39 +73,39 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
 }
 
 impl Subject {
-    /// Writes several segments, all full but the last. If `marked` is set, the log is closed cleanly. Otherwise the process is killed
+    /// Writes several segments, all full but the last. If `is_closed` is set, the log is closed cleanly. Otherwise the process is killed
     /// right after the last batch is acknowledged.
-    fn new(files: Files, marked: bool) -> Self {
+    fn new(files: Files, is_closed: bool) -> Self {
         let disk = SimulatedDisk::new(31);
-        let segment_bytes = match (marked, files) {
+        let segment_bytes = match (is_closed, files) {
             // The end marker of a closed log takes up to a page, and must fit into the same segment.
             (true, _) => 20 << 10,
             // The rest of the last written page is zeroed, so stale data remains only in later pages.
-            (false, Files::Used) => 12 << 10,
+            (false, Files::Recycled) => 12 << 10,
             (false, Files::New) => inline_config().segment_bytes,
         };
         let (mut log, _) = open(&disk, inline_config().segment_bytes(segment_bytes)).unwrap();
         let (mut batches, mut prng) = (Vec::new(), Prng(3));
-        if files == Files::Used {
-            grow(&disk, &mut log, &mut batches, 8, &mut prng);
+        if files == Files::Recycled {
+            write_until_segments(&disk, &mut log, &mut batches, 8, &mut prng);
             let compact = compact(2 * batches.len() as u64, 1);
             write_next(&mut log, &mut batches, [compact].into_iter().collect());
         }
-        grow(&disk, &mut log, &mut batches, 5, &mut prng);
+        write_until_segments(&disk, &mut log, &mut batches, 5, &mut prng);
         let segments = segments(&disk);
         let last = disk.bytes(&segments[segments.len() - 2]).unwrap();
         let has_leftovers =
             last.rchunks(last.len() / 4).next().is_some_and(|end| end.iter().any(|byte| *byte != 0));
-        assert_eq!(has_leftovers, files == Files::Used);
-        let mut covered = batches.len();
-        if marked {
+        assert_eq!(has_leftovers, files == Files::Recycled);
+        let mut confirmed = batches.len();
+        if is_closed {
             fill_last_and_close(&disk, log, &mut batches);
-            covered = batches.len();
+            confirmed = batches.len();
         } else {
             disk.kill();
-            covered -= 1;
+            confirmed -= 1;
         }
-        Self { disk, batches, covered }
+        Self { disk, batches, confirmed }
     }
 
     /// Opens a fork of the log with `file` damaged by `how`, checks the outcome, and counts it in `tally`.
@@ -108,17 +114,17 @@ impl Subject {
         copy.damage(file, how);
         match open(&copy, inline_config()) {
             Ok((log, recovered)) => {
-                let found = check(&log, &recovered, &self.batches, self.covered).unwrap();
+                let found = check(&log, &recovered, &self.batches, self.confirmed).unwrap();
                 if found == self.batches.len() {
-                    tally.whole += 1;
+                    tally.intact += 1;
                 } else {
                     assert_ne!(recovered.notes, Vec::<String>::new(), "a truncation must be reported");
-                    tally.cut += 1;
+                    tally.truncated += 1;
                 }
             }
-            Err(StorageError::Corrupt { file: named, problem, .. }) => {
+            Err(StorageError::Corrupt { file: reported_file, problem, .. }) => {
                 // The loss of a whole segment header is reported for the previous segment.
-                assert!(named <= file, "{} instead of {}", named.display(), file.display());
+                assert!(reported_file <= file, "{} instead of {}", reported_file.display(), file.display());
                 assert!(!problem.is_empty());
                 tally.refused += 1;
             }
@@ -128,9 +134,10 @@ impl Subject {
 }
 
 /// Applies the damage `how` at every `step`-th byte of each segment, and counts the outcomes.
-fn run(files: Files, marked: bool, step: usize, how: impl Fn(&mut Vec<u8>, usize)) -> Tally {
-    let subject = Subject::new(files, marked);
+fn damage_everywhere(files: Files, is_closed: bool, step: usize, how: impl Fn(&mut Vec<u8>, usize)) -> Tally {
+    let subject = Subject::new(files, is_closed);
     let mut tally = Tally::default();
+    // Skip the last file, which is preallocated and holds no data.
     let spare = segments(&subject.disk).len() - 1;
     for path in &segments(&subject.disk)[..spare] {
         let len = subject.disk.bytes(path).unwrap().len();
@@ -145,11 +152,11 @@ fn flip_bits(files: Files) {
     let bits = if std::env::var("QUORATE_MATRIX").is_ok_and(|value| value == "full") { 0..8 } else { 0..1 };
     for bit in bits {
         let flip = |bytes: &mut Vec<u8>, at: usize| bytes[at] ^= 1 << ((at + bit) % 8);
-        let marked = run(files, true, 1, flip);
-        assert!(marked.cut == 0 && marked.refused > 8000 && marked.whole > 8000, "{marked:?}");
-        let unmarked = run(files, false, 1, flip);
-        assert!(unmarked.cut > 100 && unmarked.refused > 5000, "{unmarked:?}");
-        println!("bit {bit}, {files:?}: closed {marked:?}, killed {unmarked:?}");
+        let closed = damage_everywhere(files, true, 1, flip);
+        assert!(closed.truncated == 0 && closed.refused > 8000 && closed.intact > 8000, "{closed:?}");
+        let killed = damage_everywhere(files, false, 1, flip);
+        assert!(killed.truncated > 100 && killed.refused > 5000, "{killed:?}");
+        println!("bit {bit}, {files:?}: closed {closed:?}, killed {killed:?}");
     }
 }
 
@@ -162,36 +169,39 @@ fn bit_flip_in_new_files_loses_nothing_silently() {
 #[test]
 #[ignore = "takes long"]
 fn bit_flip_in_recycled_files_loses_nothing_silently() {
-    flip_bits(Files::Used);
+    flip_bits(Files::Recycled);
 }
 
 #[test]
 #[ignore = "takes long"]
 fn truncated_segment_loses_nothing_silently() {
-    for files in [Files::New, Files::Used] {
-        let marked = run(files, true, 1, Vec::truncate);
-        assert!(marked.cut == 0 && marked.refused > 20_000, "{marked:?}");
-        let unmarked = run(files, false, 1, Vec::truncate);
-        assert!(unmarked.cut == 0 && unmarked.refused > 20_000, "{unmarked:?}");
-        println!("{files:?}: closed {marked:?}, killed {unmarked:?}");
+    for files in [Files::New, Files::Recycled] {
+        let closed = damage_everywhere(files, true, 1, Vec::truncate);
+        assert!(closed.truncated == 0 && closed.refused > 20_000, "{closed:?}");
+        let killed = damage_everywhere(files, false, 1, Vec::truncate);
+        assert!(killed.truncated == 0 && killed.refused > 20_000, "{killed:?}");
+        println!("{files:?}: closed {closed:?}, killed {killed:?}");
     }
 }
 
 #[test]
 fn zeroed_sector_or_page_loses_nothing_silently() {
-    for files in [Files::New, Files::Used] {
+    for files in [Files::New, Files::Recycled] {
         for (bytes_zeroed, killed_too) in [(512, true), (4096, false)] {
             let zero = |bytes: &mut Vec<u8>, at: usize| {
                 let end = bytes.len().min(at + bytes_zeroed);
                 bytes[at..end].fill(0);
             };
             // Start at every sector, so that 4096 zeros also span 2 pages.
-            let marked = run(files, true, 512, zero);
-            assert!(marked.cut == 0 && marked.refused > 5, "{marked:?}");
-            println!("{bytes_zeroed} zeros, {files:?}: closed {marked:?}");
+            let closed = damage_everywhere(files, true, 512, zero);
+            assert!(closed.truncated == 0 && closed.refused > 5, "{closed:?}");
+            println!("{bytes_zeroed} zeros, {files:?}: closed {closed:?}");
             // Skip page-sized damage after a kill: one page may hold the last batches and all markers that confirm them.
             if killed_too {
-                println!("{bytes_zeroed} zeros, {files:?}: killed {:?}", run(files, false, 512, zero));
+                println!(
+                    "{bytes_zeroed} zeros, {files:?}: killed {:?}",
+                    damage_everywhere(files, false, 512, zero)
+                );
             }
         }
     }
@@ -201,9 +211,10 @@ fn zeroed_sector_or_page_loses_nothing_silently() {
 /// names a torn batch only if a batch header shows that.
 #[test]
 fn possible_torn_tail_in_recycled_file_is_reported() {
-    for (marked, message) in [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))]
+    for (is_closed, message) in
+        [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))]
     {
-        let subject = Subject::new(Files::Used, marked);
+        let subject = Subject::new(Files::Recycled, is_closed);
         let (log, recovered) = open(&subject.disk, inline_config()).unwrap();
         check(&log, &recovered, &subject.batches, subject.batches.len()).unwrap();
         let notes = recovered.notes;
@@ -211,19 +222,19 @@ fn possible_torn_tail_in_recycled_file_is_reported() {
         assert!(message.is_none_or(|message| notes[0].contains(message)), "{notes:?}");
     }
     // A batch with an intact header is reported as torn.
-    let subject = Subject::new(Files::Used, false);
+    let subject = Subject::new(Files::Recycled, false);
     let segments = segments(&subject.disk);
     let last = &segments[segments.len() - 2];
     subject.disk.damage(last, |bytes| {
         let headers = (4096..bytes.len() - 48).step_by(8).filter(|at| bytes[*at..at + 4] == *b"QBAT");
         let first = bytes.get(12..16).unwrap().to_vec();
-        let of_now = headers.into_iter().scan(first, |prev, at| {
+        let current_batches = headers.into_iter().scan(first, |prev, at| {
             let follows = bytes[at + 40..at + 44] == prev[..];
             *prev = if follows { bytes[at + 4..at + 8].to_vec() } else { prev.clone() };
             Some(follows.then_some(at))
         });
         // Skip the very last batch, which only pads a sector.
-        let last = of_now.flatten().filter(|at| bytes[at + 12] > 0).last().unwrap();
+        let last = current_batches.flatten().filter(|at| bytes[at + 12] > 0).last().unwrap();
         bytes[last + 48 + 4] ^= 1;
     });
     let (_, recovered) = open(&subject.disk, inline_config()).unwrap();

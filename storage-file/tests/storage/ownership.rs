@@ -43,26 +43,26 @@ fn store_id_is_stable_and_unique() {
 
 #[test]
 fn segment_of_other_store_is_rejected() {
-    let (ours, theirs) = (SimulatedDisk::new(4), SimulatedDisk::new(5));
-    drop(open(&ours, inline_config()).unwrap());
-    drop(open(&theirs, inline_config()).unwrap());
-    ours.damage(segment(2), |bytes| *bytes = theirs.bytes(segment(2)).unwrap());
-    let error = open(&ours, inline_config()).unwrap_err();
+    let (disk, other_disk) = (SimulatedDisk::new(4), SimulatedDisk::new(5));
+    drop(open(&disk, inline_config()).unwrap());
+    drop(open(&other_disk, inline_config()).unwrap());
+    disk.damage(segment(2), |bytes| *bytes = other_disk.bytes(segment(2)).unwrap());
+    let error = open(&disk, inline_config()).unwrap_err();
     assert!(matches!(error, StorageError::Foreign { field: "store", .. }), "{error}");
 }
 
 #[test]
 fn second_open_fails_until_first_log_is_dropped() {
-    let folder = tempfile::tempdir().unwrap();
-    let log = FileLog::open(folder.path()).unwrap();
-    assert!(matches!(FileLog::open(folder.path()), Err(StorageError::Locked { .. })));
+    let directory = tempfile::tempdir().unwrap();
+    let log = FileLog::open(directory.path()).unwrap();
+    assert!(matches!(FileLog::open(directory.path()), Err(StorageError::Locked { .. })));
     drop(log);
-    let mut log = FileLog::open(folder.path()).unwrap();
+    let mut log = FileLog::open(directory.path()).unwrap();
     log.attach(&identity()).unwrap();
-    assert!(matches!(FileLog::open(folder.path()), Err(StorageError::Locked { .. })));
+    assert!(matches!(FileLog::open(directory.path()), Err(StorageError::Locked { .. })));
     let reader = log.reader();
     drop(log);
-    FileLog::open(folder.path()).unwrap();
+    FileLog::open(directory.path()).unwrap();
     drop(reader);
 }
 

@@ -22,13 +22,13 @@ fn open_panicking(
 ) -> (FileLog, Arc<AtomicBool>) {
     let panics = Arc::new(AtomicBool::new(false));
     let broken = panics.clone();
-    let folder = with_listener(disk, move |operation, name| {
+    let directory = with_listener(disk, move |operation, name| {
         assert!(
             !(operation == at && name.ends_with(suffix) && broken.load(Ordering::SeqCst)),
             "the driver has a bug"
         );
     });
-    let (mut log, _) = open_in(folder, config).unwrap();
+    let (mut log, _) = open_in(directory, config).unwrap();
     write_entries(&mut log, 1..=1, 50);
     (log, panics)
 }
@@ -110,12 +110,12 @@ fn dropped_snapshot_writer_removes_file_in_background() {
     let disk = SimulatedDisk::new(46);
     let removed_by: Arc<Mutex<Vec<ThreadId>>> = Arc::default();
     let removed = removed_by.clone();
-    let folder = with_listener(&disk, move |operation, name| {
+    let directory = with_listener(&disk, move |operation, name| {
         if operation == Operation::Name && name.starts_with("0000000000000001.0") {
             removed.lock().unwrap().push(thread::current().id());
         }
     });
-    let (log, _) = open_in(folder, threaded_config()).unwrap();
+    let (log, _) = open_in(directory, threaded_config()).unwrap();
     let mut writer = block_on(log.snapshots().begin(&snapshots::mark(1))).unwrap();
     block_on(writer.append(Bytes::from_static(b"some of it"))).unwrap();
     drop(writer);

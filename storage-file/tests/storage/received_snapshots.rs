@@ -42,19 +42,21 @@ fn partly_received(seed: u64, incoming: &IncomingSnapshot, content: &[u8], upto:
 /// Resumes and finishes a transfer, and asserts that the snapshot equals `content`. Returns the offset at which the transfer resumed.
 fn receive_rest(log: &FileLog, incoming: &IncomingSnapshot, content: &[u8]) -> usize {
     let mut writer = receive(log, incoming);
-    let there = writer.len() as usize;
+    let resumed_at = writer.len() as usize;
     append(&mut *writer, content, content.len()).unwrap();
     block_on(writer.finish()).unwrap();
     let reader = latest(log).unwrap().unwrap();
     assert_eq!(*reader.mark(), incoming.mark);
-    assert!(read(&*reader).unwrap() == content, "{there} bytes were resumed, and the snapshot is wrong");
-    there
+    assert!(read(&*reader).unwrap() == content, "{resumed_at} bytes were resumed, and the snapshot is wrong");
+    resumed_at
 }
 
 #[test]
 fn transfer_after_kill_resumes_at_last_block() {
     let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
-    for (received, kept) in [(0, 0), (1000, 0), (BLOCK, BLOCK), (LEN - 1, 2 * BLOCK), (LEN, 2 * BLOCK)] {
+    for (received, resumed_bytes) in
+        [(0, 0), (1000, 0), (BLOCK, BLOCK), (LEN - 1, 2 * BLOCK), (LEN, 2 * BLOCK)]
+    {
         for config in [inline_config(), threaded_config()] {
             let (disk, log) = new_log(1, config);
             let mut writer = receive(&log, &incoming);
@@ -63,7 +65,7 @@ fn transfer_after_kill_resumes_at_last_block() {
             drop((writer, log));
             let (log, _) = open(&disk, config).unwrap();
             assert!(latest(&log).unwrap().is_none(), "a partial snapshot must not be visible");
-            assert_eq!(receive_rest(&log, &incoming, &bytes), kept);
+            assert_eq!(receive_rest(&log, &incoming, &bytes), resumed_bytes);
             assert_eq!(snapshot_files(&disk), 1);
         }
     }
@@ -135,16 +137,17 @@ fn damaged_partial_snapshot_resumes_before_damage() {
         let damaged = disk.fork(at as u64);
         damaged.damage(&path, |bytes| bytes[at] ^= 1 << (at % 8));
         let (log, _) = open(&damaged, inline_config()).unwrap();
-        let there = receive_rest(&log, &incoming, &bytes);
+        let resumed_at = receive_rest(&log, &incoming, &bytes);
         // A damaged header invalidates the whole file: the header is verified as a whole, and its salt seeds all blocks.
-        let sound = if at < header { 0 } else { (at - header) / (BLOCK + 8) * BLOCK };
-        assert_eq!(there, sound, "damaged at {at}");
+        let intact_bytes = if at < header { 0 } else { (at - header) / (BLOCK + 8) * BLOCK };
+        assert_eq!(resumed_at, intact_bytes, "damaged at {at}");
     }
-    for (cut, sound) in [(0, 0), (header - 1, 0), (header + BLOCK + 7, 0), (header + BLOCK + 8, BLOCK)] {
+    for (cut, intact_bytes) in [(0, 0), (header - 1, 0), (header + BLOCK + 7, 0), (header + BLOCK + 8, BLOCK)]
+    {
         let damaged = disk.fork(cut as u64);
         damaged.damage(&path, |bytes| bytes.truncate(cut));
         let (log, _) = open(&damaged, inline_config()).unwrap();
-        assert_eq!(receive_rest(&log, &incoming, &bytes), sound, "cut at {cut}");
+        assert_eq!(receive_rest(&log, &incoming, &bytes), intact_bytes, "cut at {cut}");
     }
     let longer = disk.fork(1);
     longer.damage(&path, |bytes| bytes.resize(bytes.len() + (1 << 20), 7));
@@ -179,11 +182,11 @@ fn different_snapshot_replaces_partial_file() {
 #[test]
 fn partial_snapshot_is_removed_once_local_snapshot_is_as_new() {
     let bytes = content(9, LEN);
-    for (own, left) in [(8, 2), (9, 1), (10, 1)] {
+    for (local_index, left) in [(8, 2), (9, 1), (10, 1)] {
         let (disk, log) = new_log(8, inline_config());
         append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
-        crate::snapshots::write(&log, own, b"own").unwrap();
-        assert_eq!(snapshot_files(&disk), left, "a local snapshot of entry {own}");
+        crate::snapshots::write(&log, local_index, b"own").unwrap();
+        assert_eq!(snapshot_files(&disk), left, "a local snapshot of entry {local_index}");
     }
     let (disk, log) = new_log(9, inline_config());
     let mut in_flight = receive(&log, &incoming(9, 7, LEN));

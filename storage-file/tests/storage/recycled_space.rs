@@ -14,19 +14,19 @@ use crate::harness::*;
 use crate::snapshots;
 
 /// A log with 4 recycled files, on a full disk.
-struct Full {
+struct FullDisk {
     disk: SimulatedDisk,
     plan: FaultPlan,
     log: FileLog,
     batches: Vec<Batch>,
 }
 
-impl Full {
+impl FullDisk {
     fn new() -> Self {
         let mut full = Self::unfilled();
         (1..=60).for_each(|index| full.submit(put([entry(index, 1, 500)])));
         full.compact(59);
-        assert_eq!(full.kept().len(), 4);
+        assert_eq!(full.recycled_files().len(), 4);
         full.plan.set_room(Some(0));
         full
     }
@@ -46,18 +46,18 @@ impl Full {
     }
 
     /// Returns the names of the recycled files, oldest first.
-    fn kept(&self) -> Vec<String> {
+    fn recycled_files(&self) -> Vec<String> {
         self.disk.names(DIRECTORY).into_iter().filter(|name| name.ends_with(".recycled.new")).collect()
     }
 }
 
 #[test]
 fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
-    let mut full = Full::new();
-    let (kept, syncs) = (full.kept(), full.plan.count(Operation::FolderSync));
+    let mut full = FullDisk::new();
+    let (recycled, syncs) = (full.recycled_files(), full.plan.count(Operation::FolderSync));
     let content = snapshots::content(1, 20_000);
     snapshots::write(&full.log, 1, &content).unwrap();
-    assert_eq!(full.kept(), kept[3..]);
+    assert_eq!(full.recycled_files(), recycled[3..]);
     assert_eq!(
         full.plan.count(Operation::FolderSync) - syncs,
         3 + 1,
@@ -71,10 +71,10 @@ fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
 
 #[test]
 fn snapshot_larger_than_recycled_space_fails_without_harm() {
-    let mut full = Full::new();
+    let mut full = FullDisk::new();
     let failed = snapshots::write(&full.log, 1, &snapshots::content(1, 40_000));
     assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
-    assert!(full.kept().is_empty() && snapshots::snapshot_files(&full.disk) == 0);
+    assert!(full.recycled_files().is_empty() && snapshots::snapshot_files(&full.disk) == 0);
     snapshots::write(&full.log, 1, &snapshots::content(1, 30_000))
         .expect("the freed space suffices for the next snapshot");
     full.submit(put([entry(61, 1, 500)]));
@@ -82,34 +82,37 @@ fn snapshot_larger_than_recycled_space_fails_without_harm() {
 
 #[test]
 fn recycled_file_stays_in_pool_after_failed_deletion() {
-    let full = Full::new();
-    let kept = full.kept();
+    let full = FullDisk::new();
+    let recycled = full.recycled_files();
     full.plan.fail(Operation::Name, 2, Failure::Error(ErrorKind::Other));
     let failed = snapshots::write(&full.log, 1, b"its creation is the first change of a name");
     assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
-    assert_eq!(full.kept(), kept);
+    assert_eq!(full.recycled_files(), recycled);
     snapshots::write(&full.log, 1, b"small").unwrap();
-    assert_eq!(full.kept(), kept[1..]);
+    assert_eq!(full.recycled_files(), recycled[1..]);
 }
 
 /// After a failed sync the content of the disk is unknown.
 #[test]
 fn snapshot_sync_on_full_disk_is_not_retried_but_frees_space() {
-    let full = Full::new();
-    let (kept, syncs) = (full.kept(), full.plan.count(Operation::Sync));
+    let full = FullDisk::new();
+    let (recycled, syncs) = (full.recycled_files(), full.plan.count(Operation::Sync));
     full.plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::StorageFull));
     full.plan.set_room(Some(1000));
     let failed = snapshots::write(&full.log, 1, b"small");
     assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
-    assert_eq!((full.kept(), full.plan.count(Operation::Sync) - syncs), (kept[1..].to_vec(), 1));
+    assert_eq!(
+        (full.recycled_files(), full.plan.count(Operation::Sync) - syncs),
+        (recycled[1..].to_vec(), 1)
+    );
     snapshots::write(&full.log, 1, &snapshots::content(1, 8000)).unwrap();
-    assert_eq!(full.kept(), kept[1..]);
+    assert_eq!(full.recycled_files(), recycled[1..]);
 }
 
 #[test]
 fn power_loss_while_deleting_recycled_files_keeps_log_intact() {
     for power_off_at in 1.. {
-        let Full { disk, log, batches, .. } = Full::new();
+        let FullDisk { disk, log, batches, .. } = FullDisk::new();
         let at = power_fails_in(&disk, power_off_at);
         let finished = snapshots::write(&log, 1, &snapshots::content(1, 30_000)).is_ok();
         let done = disk.counts().operations < at;
@@ -126,51 +129,51 @@ fn power_loss_while_deleting_recycled_files_keeps_log_intact() {
 /// The next segment is ready, so preallocation does not need the recycled files.
 #[test]
 fn oversized_batch_takes_space_of_recycled_files() {
-    let mut full = Full::new();
+    let mut full = FullDisk::new();
     full.log.submit(WriteSeq(62), put([entry(61, 1, 20_000)])).unwrap();
     let polled: Vec<_> = (0..6).map(|_| poll(&mut full.log)).filter(Poll::is_ready).collect();
-    assert!(matches!(polled[..], [Poll::Ready(Ok(WriteSeq(62)))]), "{polled:?} {:?}", full.kept());
+    assert!(matches!(polled[..], [Poll::Ready(Ok(WriteSeq(62)))]), "{polled:?} {:?}", full.recycled_files());
 }
 
 #[test]
 fn recycled_file_rename_on_full_disk_is_retried() {
-    let mut full = Full::new();
-    let kept = full.kept();
+    let mut full = FullDisk::new();
+    let recycled = full.recycled_files();
     full.plan.fail(Operation::Name, 1, Failure::Error(ErrorKind::StorageFull));
     let mut last = 60;
     while full.log.room() == DiskSpace::Ample {
         last += 1;
         full.submit(put([entry(last, 1, 500)]));
     }
-    assert_eq!(full.kept(), kept);
+    assert_eq!(full.recycled_files(), recycled);
     full.submit(put([entry(last + 1, 1, 500)]));
     assert_eq!(full.log.room(), DiskSpace::Ample);
-    assert_eq!(full.kept(), kept[..3]);
+    assert_eq!(full.recycled_files(), recycled[..3]);
 }
 
 /// The file was renamed, but the failed directory sync kept it out of the pool.
 #[test]
 fn half_recycled_file_is_deleted_at_next_compaction() {
-    let mut full = Full::unfilled();
+    let mut full = FullDisk::unfilled();
     (1..=60).for_each(|index| full.submit(put([entry(index, 1, 500)])));
     full.plan.fail(Operation::FolderSync, 1, Failure::Error(ErrorKind::Other));
     full.compact(30);
-    let cut_short = full.kept();
+    let cut_short = full.recycled_files();
     assert_eq!(cut_short.len(), 1);
     full.compact(50);
-    let kept = full.kept();
-    assert!(kept.len() == 4 && !kept.contains(&cut_short[0]), "{cut_short:?} {kept:?}");
+    let recycled = full.recycled_files();
+    assert!(recycled.len() == 4 && !recycled.contains(&cut_short[0]), "{cut_short:?} {recycled:?}");
 }
 
 /// Nothing is submitted while the node rejects requests, so no batch wakes the writer thread.
 #[test]
 fn idle_log_reports_freed_space_after_late_full_disk() {
     let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
-    let (hold, held) = mpsc::channel::<()>();
-    let held = Mutex::new(held);
+    let (release, blocked) = mpsc::channel::<()>();
+    let blocked = Mutex::new(blocked);
     plan.listen(move |_, name| {
         if name == "0000000000000003.new" {
-            let _ = held.lock().unwrap().recv();
+            let _ = blocked.lock().unwrap().recv();
         }
     });
     let (log, _) = open_faulty(&disk, &plan, threaded_config()).unwrap();
@@ -184,7 +187,7 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
         }
     };
     plan.set_room(Some(0));
-    drop(hold);
+    drop(release);
     wait_for(false);
     plan.set_room(None);
     wait_for(true);

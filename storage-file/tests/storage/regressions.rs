@@ -12,8 +12,8 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use crate::fuzz::{fix_checksums, number};
 use crate::harness::*;
 
-/// A disk may lose a whole page of 4096 bytes, and both header copies are in one page. The file must not be mistaken for a spare and
-/// removed.
+/// A disk may lose a whole page of 4096 bytes, and both header copies are in one page. The file must not be mistaken for
+/// an unused preallocated file and removed.
 #[test]
 fn segment_with_zeroed_header_page_is_rejected() {
     let disk = SimulatedDisk::new(1);
@@ -24,7 +24,7 @@ fn segment_with_zeroed_header_page_is_rejected() {
     assert!(error.to_string().contains("its header is zeroed"), "{error}");
 }
 
-/// No manifest lists the segments, so the seal of the previous segment must reveal the loss.
+/// No manifest lists the segments, so the seal (a marker at the end) of the previous segment must reveal the loss.
 #[test]
 fn missing_last_segment_is_rejected() {
     let disk = SimulatedDisk::new(2);
@@ -70,11 +70,11 @@ fn log_without_end_marker_is_reported() {
             bytes[end / 512 * 512..=end].fill(0);
         });
         let Ok((log, recovered)) = open(&disk, inline_config()) else { continue };
-        let there = read_all(&log).unwrap().len() as u64;
-        lost += u64::from(there < count);
-        assert!(there == count || !recovered.notes.is_empty(), "{there} of {count}");
+        let recovered_count = read_all(&log).unwrap().len() as u64;
+        lost += u64::from(recovered_count < count);
+        assert!(recovered_count == count || !recovered.notes.is_empty(), "{recovered_count} of {count}");
         // At most the last batch is lost, because each other batch is confirmed from another sector.
-        assert!(there + 1 >= count, "{there} of {count}");
+        assert!(recovered_count + 1 >= count, "{recovered_count} of {count}");
     }
     assert!(lost > 0);
 }
@@ -158,15 +158,15 @@ fn undecodable_batch_with_valid_checksums_is_not_truncated() {
         ("flags of large entries", large, flags),
     ] {
         let (disk, mut log) = new_log(18, inline_config());
-        let behind_first = (2..).zip(sizes).map(|(index, bytes)| entry(index, 1, *bytes));
+        let later_entries = (2..).zip(sizes).map(|(index, bytes)| entry(index, 1, *bytes));
         write_entries(&mut log, 1..=1, 40);
-        write(&mut log, 2, put(behind_first));
+        write(&mut log, 2, put(later_entries));
         disk.kill();
         drop(log);
         disk.damage(segment(2), |bytes| {
             // The first batch is followed by a batch that pads its sector.
-            let behind = |batch: usize| batch + 48 + number(bytes, batch + 8);
-            let second = behind(behind(4096));
+            let batch_after = |batch: usize| batch + 48 + number(bytes, batch + 8);
+            let second = batch_after(batch_after(4096));
             bytes[second + 48 + at] = to;
             fix_checksums(bytes);
         });
@@ -241,8 +241,8 @@ fn small_entry_corrupted_in_memory_triggers_quarantine() {
     );
     drop(log);
     let confirmed = RecoveryMode::Quarantine;
-    let (_, anew) = open(&disk, inline_config().confirmed(confirmed)).unwrap();
-    assert_ne!(anew.store, store, "the node starts from the log that it cannot read: {refusal}");
+    let (_, replacement) = open(&disk, inline_config().confirmed(confirmed)).unwrap();
+    assert_ne!(replacement.store, store, "the unreadable log was not set aside: {refusal}");
 }
 
 /// The entries in the damaged operation cannot be identified, so the message says "at least" for the intact entries.

@@ -130,9 +130,9 @@ fn oversized_batch_extends_segment() {
 
 #[test]
 fn concurrent_reader_sees_whole_batches_and_all_durable_entries() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let config = FileLogConfig::default().segment_bytes(32 << 10);
-    let (mut log, _) = open_at(folder.path(), config).unwrap();
+    let (mut log, _) = open_at(directory.path(), config).unwrap();
     let reader = log.reader();
     let (sender, reported) = std::sync::mpsc::sync_channel::<u64>(2);
     let reads = std::thread::spawn(move || {
@@ -156,5 +156,5 @@ fn concurrent_reader_sees_whole_batches_and_all_durable_entries() {
     drop(sender);
     reads.join().unwrap();
     drop(log);
-    assert_eq!(open_at(folder.path(), config).unwrap().1.outline.last(), Index(400));
+    assert_eq!(open_at(directory.path(), config).unwrap().1.outline.last(), Index(400));
 }

@@ -31,10 +31,14 @@ fn restarts_do_not_accumulate_files() {
             _ => disk.crash(),
         }
     }
-    // Each segment is at least half filled before the next segment starts, and a spare may exist.
-    let most = written / (config.segment_bytes / 4) as usize + 3;
+    // Each segment is at least half filled before the next segment starts, and a preallocated segment may exist.
+    let segments_max = written / (config.segment_bytes / 4) as usize + 3;
     let segments = segments(&disk);
-    assert!(segments.len() <= most, "{} segments, {most} would do: {segments:?}", segments.len());
+    assert!(
+        segments.len() <= segments_max,
+        "{} segments, at most {segments_max} expected: {segments:?}",
+        segments.len()
+    );
 }
 
 #[test]
@@ -58,21 +62,21 @@ fn log_with_many_segments_keeps_few_files_open() {
 #[test]
 fn start_does_not_wait_for_preallocation() {
     let disk = SimulatedDisk::new(33);
-    let (hold, held) = mpsc::channel::<()>();
-    let held = Mutex::new(held);
-    let folder = with_listener(&disk, move |operation, name| {
+    let (release, blocked) = mpsc::channel::<()>();
+    let blocked = Mutex::new(blocked);
+    let directory = with_listener(&disk, move |operation, name| {
         // Segment 2 is preallocated before the log opens. Block the preallocation of segment 3.
         if operation == Operation::Write && name == "0000000000000003.new" {
-            let _ = held.lock().unwrap_or_else(PoisonError::into_inner).recv();
+            let _ = blocked.lock().unwrap_or_else(PoisonError::into_inner).recv();
         }
     });
-    let (mut log, _) = open_in(folder, threaded_config()).unwrap();
+    let (mut log, _) = open_in(directory, threaded_config()).unwrap();
     let (snapshots, (sender, found)) = (log.snapshots(), mpsc::channel());
     std::thread::spawn(move || sender.send(block_on(snapshots.latest()).unwrap().is_none()));
     let found = found.recv_timeout(Duration::from_secs(20));
     write_entries(&mut log, 1..=1, 50);
-    drop(hold);
-    assert_eq!(found, Ok(true), "a reader that looks for a snapshot waits for the next segment");
+    drop(release);
+    assert_eq!(found, Ok(true), "a snapshot lookup must not wait for the preallocation");
 }
 
 /// The next segment is also the log's space reserve, so even an idle log must preallocate it.
@@ -85,10 +89,14 @@ fn idle_log_preallocates_only_after_startup_phase() {
         assert!(began.elapsed() < Duration::from_secs(60), "the next segment is never filled");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert!(began.elapsed() >= Duration::from_millis(500), "the spare was filled during the startup phase");
+    assert!(
+        began.elapsed() >= Duration::from_millis(500),
+        "the next segment was filled during the startup phase"
+    );
 }
 
-/// Even a log with a single segment must renew `PLACE` at once. Otherwise a directory that was accepted as moved would be rejected again
+/// Even a log with a single segment must renew the copy guard (the file `PLACE`, which detects copies) at once.
+/// Otherwise a directory that was accepted as moved would be rejected again
 /// at the next start.
 #[test]
 fn start_renews_copy_guard_immediately() {
@@ -97,13 +105,13 @@ fn start_renews_copy_guard_immediately() {
     write(&mut log, 1, put([entry(1, 1, 50)]));
     write(&mut log, 2, [compact(1, 1)].into_iter().collect());
     drop(log);
-    let place = || disk.folder(DIRECTORY).file_number("PLACE").unwrap();
+    let guard_file_number = || disk.folder(DIRECTORY).file_number("PLACE").unwrap();
     for _ in 0..3 {
-        let before = place();
+        let before = guard_file_number();
         let opened = open(&disk, config).unwrap();
         disk.kill();
         drop(opened);
-        assert_ne!(place(), before);
+        assert_ne!(guard_file_number(), before);
     }
 }
 

@@ -47,7 +47,7 @@ fn compacting_batches(seed: u64, count: usize) -> Vec<Batch> {
 }
 
 /// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the operation `first_ends_at`.
-fn incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Observed {
+fn run_incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Observed {
     const ERRORS: [ErrorKind; 2] = [ErrorKind::Other, ErrorKind::StorageFull];
     let disk = SimulatedDisk::new(seed << 32 | first_ends_at);
     let mut prng = Prng(seed ^ first_ends_at << 8);
@@ -79,7 +79,7 @@ fn power_fails_everywhere(with_errors: bool, step: u64) {
         run_incarnation(&whole, &batches, &mut Observed::default(), &mut Prng(seed));
         for ends_at in (1 + seed % step..whole.counts().operations).step_by(step as usize) {
             println!("seed {seed}, the first incarnation ends at {ends_at}");
-            recycled += u64::from(incarnations(seed, &batches, ends_at, with_errors).recycled);
+            recycled += u64::from(run_incarnations(seed, &batches, ends_at, with_errors).recycled);
         }
     }
     assert!(recycled > 20, "{recycled}");
@@ -188,7 +188,7 @@ fn first_write_to_recycled_page_covers_whole_page() {
     assert!(before_leftovers > 20, "{before_leftovers}");
 }
 
-/// A disk may acknowledge a write that it has lost. The file then holds stale bytes, or the magic of a spare.
+/// A disk may acknowledge a write that it has lost. The file then holds stale bytes, or the magic number of a spare (an unused preallocated file).
 #[test]
 fn lost_write_over_stale_data_is_detected() {
     for (is_closed, step) in [(true, 512), (true, 4096), (false, 512)] {
@@ -213,8 +213,8 @@ fn lost_write_over_stale_data_is_detected() {
                         let all = subject.batches.len();
                         // After a kill, no end marker confirms the last batch, and only the last batch's header confirms the batch before
                         // it.
-                        let covered = if is_closed { all } else { all - 2 };
-                        let found = check(&log, &recovered, &subject.batches, covered);
+                        let confirmed = if is_closed { all } else { all - 2 };
+                        let found = check(&log, &recovered, &subject.batches, confirmed);
                         assert!(found.is_ok(), "{} at {at}: {found:?}", path.display());
                         assert!(found == Ok(all) || !recovered.notes.is_empty());
                         whole += 1;

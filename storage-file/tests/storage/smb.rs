@@ -25,7 +25,7 @@ impl Share {
     }
 
     fn is_open(&self, name: &str) -> bool {
-        self.open.lock().unwrap().iter().any(|(of, file)| of == name && file.strong_count() > 0)
+        self.open.lock().unwrap().iter().any(|(open_name, file)| open_name == name && file.strong_count() > 0)
     }
 
     /// Returns whether `name` was deleted but is still open. Completes the deletion of files that are closed.
@@ -35,7 +35,7 @@ impl Share {
         removed.iter().any(|removed| removed == name)
     }
 
-    fn opened(&self, name: &str, file: Arc<dyn File>) -> Arc<dyn File> {
+    fn track_open_file(&self, name: &str, file: Arc<dyn File>) -> Arc<dyn File> {
         self.open.lock().unwrap().push((name.to_owned(), Arc::downgrade(&file)));
         file
     }
@@ -52,14 +52,14 @@ impl Folder for Share {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(self.opened(name, self.inner.create(name)?))
+        Ok(self.track_open_file(name, self.inner.create(name)?))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         if self.is_removed(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        Ok(self.opened(name, self.inner.open(name)?))
+        Ok(self.track_open_file(name, self.inner.open(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -113,9 +113,9 @@ fn log_config() -> FileLogConfig {
 /// Opens the log and appends an entry. Returns the number of entries before the append.
 fn use_log(share: &Arc<Share>) -> Result<usize, String> {
     let (mut log, _) = open_in(share.clone(), log_config()).map_err(|error| error.to_string())?;
-    let held = read_all(&log).map_err(|error| error.to_string())?.len();
-    write(&mut log, 1, put([entry(held as u64 + 1, 1, 50)]));
-    Ok(held)
+    let entry_count = read_all(&log).map_err(|error| error.to_string())?.len();
+    write(&mut log, 1, put([entry(entry_count as u64 + 1, 1, 50)]));
+    Ok(entry_count)
 }
 
 #[test]

@@ -46,8 +46,8 @@ fn submit_and_wait_costs_one_write_and_one_sync() {
 fn awaited_watermark_survives_crash() {
     for config in [inline_config(), threaded_config()] {
         let (disk, mut log) = new_log(2, config);
-        let hint = Op::Watermark(Index(7));
-        log.submit_and_wait(WriteSeq(1), [hint].into_iter().collect()).unwrap();
+        let watermark = Op::Watermark(Index(7));
+        log.submit_and_wait(WriteSeq(1), [watermark].into_iter().collect()).unwrap();
         disk.crash();
         drop(log);
         assert_eq!(open(&disk, inline_config()).unwrap().1.outline.watermark, Index(7));
@@ -78,14 +78,14 @@ fn failed_sync_is_reported_once_and_stops_writes() {
 fn submit_and_wait_on_full_disk_blocks_until_space() {
     let (_, plan, mut log) = new_faulty_log(4, threaded_config());
     plan.set_room(Some(0));
-    let clears = std::thread::spawn(move || {
+    let freeing_thread = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_millis(300));
         plan.set_room(None);
     });
     for seq in 1..=100 {
         log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 500)])).unwrap();
     }
-    assert!(clears.is_finished(), "the writes must block until space is freed");
+    assert!(freeing_thread.is_finished(), "the writes must block until space is freed");
     assert_eq!(read_all(&log).unwrap().len(), 100);
 }
 

@@ -32,7 +32,7 @@ fn damaged_after(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, St
 }
 
 /// Returns the contents of all `*.aside` files.
-fn aside(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
+fn aside_files(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
     let names = disk.names(DIRECTORY).into_iter().filter(|name| name.strip_suffix(".aside").is_some());
     names.map(|name| disk.bytes(Path::new(DIRECTORY).join(name)).unwrap()).collect()
 }
@@ -45,12 +45,12 @@ fn damaged_log_is_replaced_only_with_quarantine() {
         refusal.contains(&store.to_string()) && refusal.contains("RecoveryMode::Quarantine"),
         "{refusal}"
     );
-    assert!(aside(&disk).is_empty());
+    assert!(aside_files(&disk).is_empty());
     let (mut log, recovered) = open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(recovered.store != store && recovered.is_substitute);
     assert_eq!(recovered.outline, consensus_api::LogSummary::default());
     assert!(recovered.notes[0].contains("was set aside"), "{:?}", recovered.notes);
-    assert!(aside(&disk).len() > 5, "nothing is deleted");
+    assert!(aside_files(&disk).len() > 5, "nothing is deleted");
     write(&mut log, 1, put([entry(1, 9, 10)]));
     drop(log);
     // `Quarantine` does not affect an intact log, and `is_substitute` persists without that mode.
@@ -83,18 +83,18 @@ fn quarantine_interrupted_by_power_loss_keeps_all_segments() {
 fn repeated_quarantine_does_not_overwrite_aside_files() {
     for power_off_at in 1..60 {
         let (disk, store) = damaged_after(power_off_at, |log| snapshots::write(log, 1, b"state").unwrap());
-        let folder = disk.folder(DIRECTORY);
-        let first = folder.create("0000000000000001.wal").unwrap();
+        let directory = disk.folder(DIRECTORY);
+        let first = directory.create("0000000000000001.wal").unwrap();
         first.write_at(b"from the disk of node 2", 0).unwrap();
         first.sync().unwrap();
-        folder.sync().unwrap();
+        directory.sync().unwrap();
         assert_fully_set_aside(power_off_at, disk, store);
     }
 }
 
 /// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in an `*.aside` file.
 fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
-    let whole: Vec<_> = segments(&disk).iter().map(|path| disk.bytes(path).unwrap()).collect();
+    let original: Vec<_> = segments(&disk).iter().map(|path| disk.bytes(path).unwrap()).collect();
     power_fails_in(&disk, power_off_at);
     drop(open(&disk, with_mode(RecoveryMode::Quarantine)));
     disk.crash();
@@ -105,30 +105,30 @@ fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId
     };
     // Without `is_substitute`, the node could bootstrap a new cluster.
     assert!(recovered.store != store && recovered.is_substitute, "{power_off_at}");
-    let aside = aside(&disk);
+    let aside = aside_files(&disk);
     assert!(
-        whole.iter().all(|segment| aside.contains(segment)),
+        original.iter().all(|segment| aside.contains(segment)),
         "{power_off_at}: an original segment was lost"
     );
 }
 
 #[test]
 fn unsafe_truncate_keeps_prefix_and_warns() {
-    for place in [50, 4100, 5200, 6200] {
+    for offset in [50, 4100, 5200, 6200] {
         let (disk, store) = damaged(2);
         disk.damage(segment(4), |bytes| {
-            bytes[place] ^= 1;
+            bytes[offset] ^= 1;
             // Damage both copies of the segment header.
-            bytes[place % 2048 + 2048] ^= u8::from(place < 4096);
+            bytes[offset % 2048 + 2048] ^= u8::from(offset < 4096);
         });
         assert!(matches!(open(&disk, inline_config()), Err(StorageError::Corrupt { .. })));
         let (log, recovered) = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store))).unwrap();
         assert_eq!(recovered.store, store);
         assert!(recovered.notes.iter().any(|note| note.starts_with("UNSAFE")), "{:?}", recovered.notes);
         let last = recovered.outline.last().0;
-        assert!((5..20).contains(&last), "{place}: {last}");
+        assert!((5..20).contains(&last), "{offset}: {last}");
         assert_eq!(read_all(&log).unwrap().len() as u64, last);
-        assert!(!aside(&disk).is_empty());
+        assert!(!aside_files(&disk).is_empty());
         drop(log);
         assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last().0, last);
     }
@@ -138,14 +138,14 @@ fn unsafe_truncate_keeps_prefix_and_warns() {
 fn unsafe_truncate_resumes_after_power_loss() {
     for power_off_at in 1..30 {
         let (disk, store) = damaged(power_off_at);
-        let whole = disk.bytes(segment(4)).unwrap();
+        let original = disk.bytes(segment(4)).unwrap();
         power_fails_in(&disk, power_off_at);
         drop(open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store))));
         disk.crash();
         let again = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store)));
         let (_, recovered) = again.unwrap_or_else(|error| panic!("{power_off_at}: {error}"));
         assert!((5..20).contains(&recovered.outline.last().0), "{power_off_at}");
-        assert!(aside(&disk).contains(&whole), "{power_off_at}: an original segment was lost");
+        assert!(aside_files(&disk).contains(&original), "{power_off_at}: an original segment was lost");
     }
 }
 
@@ -220,8 +220,8 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
     let older = disk.copied(8);
     write_entries(&mut log, 2..=2, 50);
     drop(log);
-    let (_, of_image) = open(&disk.fork(9), inline_config()).unwrap();
-    assert_eq!(of_image.outline.last().0, 2, "a disk image is accepted as the original");
+    let (_, from_image) = open(&disk.fork(9), inline_config()).unwrap();
+    assert_eq!(from_image.outline.last().0, 2, "a disk image is accepted as the original");
     let refused = open(&older, inline_config()).unwrap_err();
     assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
 }
@@ -256,9 +256,9 @@ fn renumbering_file_system_is_named_in_error() {
     let (plan, mut volume) = (FaultPlan::default(), Volume::default());
     volume.renumbers = true;
     plan.set_volume(volume);
-    let folder = plan.over(disk.copied(20).folder(DIRECTORY));
+    let directory = plan.over(disk.copied(20).folder(DIRECTORY));
     let attach = |config| {
-        let mut log = FileLog::open_in_with_config(folder.clone(), config)?;
+        let mut log = FileLog::open_in_with_config(directory.clone(), config)?;
         log.attach(&identity())
     };
     let config = inline_config();
@@ -293,8 +293,8 @@ fn deleted_log_with_remaining_snapshots_is_rejected() {
         refused.contains("though the snapshots of store") && refused.contains(&store.to_string()),
         "{refused}"
     );
-    let anew = attach(dir.path(), RecoveryMode::Quarantine).unwrap();
-    assert!(anew.store != store && anew.is_substitute);
+    let replacement = attach(dir.path(), RecoveryMode::Quarantine).unwrap();
+    assert!(replacement.store != store && replacement.is_substitute);
     attach(dir.path(), RecoveryMode::Strict).unwrap();
 }
 

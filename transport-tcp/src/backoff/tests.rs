@@ -8,10 +8,10 @@ fn delay_stays_below_doubling_bound() {
     for seed in 0..1_000 {
         let mut backoff = Backoff::new(min, max, seed);
         for bound in [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000] {
-            assert!(backoff.wait() <= Duration::from_millis(bound));
+            assert!(backoff.next_delay() <= Duration::from_millis(bound));
         }
         backoff.reset();
-        assert!(backoff.wait() <= min);
+        assert!(backoff.next_delay() <= min);
     }
 }
 
@@ -20,7 +20,7 @@ fn delay_is_uniformly_distributed() {
     let second = Duration::from_secs(1);
     let mut quarters = [0; 4];
     for seed in 0..1_000 {
-        let wait = Backoff::new(second, second, seed).wait();
+        let wait = Backoff::new(second, second, seed).next_delay();
         quarters[(wait.as_millis() / 251) as usize] += 1;
     }
     assert!(quarters.iter().all(|count| (200..300).contains(count)), "{quarters:?}");

@@ -46,7 +46,7 @@ async fn queued_frames_use_one_write_without_copying_large_parts() {
         let mut encoder = FrameEncoder::new();
         for frame in &frames {
             batch.push(Kind::Message, Lane::Data, frame);
-            plain.extend_from_slice(&encoder.seal(Kind::Message, Lane::Data, frame));
+            plain.extend_from_slice(&encoder.next_header(Kind::Message, Lane::Data, frame));
             plain.extend_from_slice(&frame.head);
             plain.extend_from_slice(&frame.body);
         }

@@ -17,7 +17,7 @@ fn decoder() -> Decoder {
 }
 
 /// Returns the header of a first frame that claims a head and a body of these lengths.
-fn claiming(version: u8, kind: Kind, head_len: u32, body_len: u32) -> Header {
+fn header_with_lengths(version: u8, kind: Kind, head_len: u32, body_len: u32) -> Header {
     let (kind, group, sequence, payload_checksum) = (kind as u8, 0, 0, 0);
     Header { version, kind, flags: 1, lane: 0, head_len, body_len, group, sequence, payload_checksum }
 }
@@ -32,7 +32,7 @@ fn encode(frames: &[Frame]) -> Vec<u8> {
     encoder.agree(1);
     let mut bytes = Vec::new();
     for frame in frames {
-        bytes.extend_from_slice(&encoder.seal(Kind::Message, Lane::Data, frame));
+        bytes.extend_from_slice(&encoder.next_header(Kind::Message, Lane::Data, frame));
         bytes.extend_from_slice(&frame.head);
         bytes.extend_from_slice(&frame.body);
     }
@@ -53,10 +53,10 @@ fn drain(decoder: &mut Decoder) -> (Vec<Frame>, Option<FrameError>) {
 
 proptest! {
     #[test]
-    fn frames_round_trip_with_any_read_size(frames in frames(), cut in 1..300usize) {
+    fn frames_round_trip_with_any_read_size(frames in frames(), read_bytes in 1..300usize) {
         let mut decoder = decoder();
         let mut out = Vec::new();
-        for piece in encode(&frames).chunks(cut) {
+        for piece in encode(&frames).chunks(read_bytes) {
             decoder.bytes.extend_from_slice(piece);
             let (more, error) = drain(&mut decoder);
             prop_assert_eq!(error, None);
@@ -126,7 +126,7 @@ fn any_flipped_bit_is_detected() {
 
 #[test]
 fn oversized_length_fails_before_allocation() {
-    let header = claiming(1, Kind::Message, u32::MAX, u32::MAX);
+    let header = header_with_lengths(1, Kind::Message, u32::MAX, u32::MAX);
     let mut decoder = decoder();
     decoder.bytes.extend_from_slice(&header.encode());
     let bytes = 2 * u64::from(u32::MAX);
@@ -158,7 +158,7 @@ fn handshake_decoder_allocates_little_for_any_length() {
     const CAPACITY_MAX: usize = 4 << 10;
     for claimed in [0, 1, 1_024, 1_025, 1 << 24, u32::MAX] {
         let mut decoder = Decoder::new(1_024);
-        let header = claiming(0, Kind::Hello, claimed, 0);
+        let header = header_with_lengths(0, Kind::Hello, claimed, 0);
         decoder.feed(&header.encode());
         let too_large = matches!(decoder.next(), Err(FrameError::TooLarge { .. }));
         assert_eq!(too_large, claimed > 1_024);

@@ -14,7 +14,7 @@ fn hex(bytes: &[u8]) -> String {
 fn message_header_matches_golden_bytes() {
     let mut encoder = FrameEncoder { version: 1, sequence: 7 };
     let frame = Frame { head: Bytes::from_static(b"head"), body: Bytes::from_static(b"body!") };
-    let header = encoder.seal(Kind::Message, Lane::Data, &frame);
+    let header = encoder.next_header(Kind::Message, Lane::Data, &frame);
     assert_eq!(hex(&header), "7146010301000100040000000500000000000000070000005bca52c5ee693e13");
     let decoded = Header::decode(&header).unwrap();
     assert_eq!((decoded.head_len, decoded.body_len, decoded.sequence), (4, 5, 7));
@@ -37,7 +37,8 @@ fn sequence_number_wraps_around() {
 
 #[test]
 fn reserved_fields_in_use_are_rejected() {
-    let good = FrameEncoder { version: 1, sequence: 0 }.seal(Kind::Message, Lane::Data, &Frame::default());
+    let good =
+        FrameEncoder { version: 1, sequence: 0 }.next_header(Kind::Message, Lane::Data, &Frame::default());
     for (at, value, field) in [(7, 1, "reserved"), (4, 2, "flags"), (5, 1, "flags"), (6, 3, "lane")] {
         let mut bytes = good;
         bytes[at] |= value;

@@ -57,19 +57,19 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
 
 #[test]
 fn missing_required_feature_is_refused_on_both_sides() {
-    let mine = hello();
-    let theirs = Hello { from: NodeId(2), to: NodeId(1), store: StoreId(2), ..hello() };
-    let with_secret = theirs.clone().with_proof([1; NONCE_BYTES]);
+    let local_hello = hello();
+    let peer_hello = Hello { from: NodeId(2), to: NodeId(1), store: StoreId(2), ..hello() };
+    let with_secret = peer_hello.clone().with_proof([1; NONCE_BYTES]);
     let refusal = Refusal::NoSecret { demands: NodeId(2), lacks: NodeId(1) };
-    assert_eq!(with_secret.agree(&mine), Err(refusal.clone()));
-    assert_eq!(mine.agree(&with_secret), Err(refusal));
-    let newer = Hello { offers: u32::MAX, demands: 1 << 20, ..theirs };
+    assert_eq!(with_secret.agree(&local_hello), Err(refusal.clone()));
+    assert_eq!(local_hello.agree(&with_secret), Err(refusal));
+    let newer = Hello { offers: u32::MAX, demands: 1 << 20, ..peer_hello };
     let refusal = Refusal::Feature { demands: NodeId(2), lacks: NodeId(1), features: 1 << 20 };
-    assert_eq!(newer.agree(&mine), Err(refusal.clone()));
-    assert_eq!(mine.agree(&newer), Err(refusal));
+    assert_eq!(newer.agree(&local_hello), Err(refusal.clone()));
+    assert_eq!(local_hello.agree(&newer), Err(refusal));
     let newer = Hello { demands: 0, ..newer };
-    assert!(!newer.agree(&mine).unwrap().proofs, "a feature that is only offered is not used");
-    assert!(with_secret.agree(&mine.with_proof([2; NONCE_BYTES])).unwrap().proofs);
+    assert!(!newer.agree(&local_hello).unwrap().proofs, "a feature that is only offered is not used");
+    assert!(with_secret.agree(&local_hello.with_proof([2; NONCE_BYTES])).unwrap().proofs);
 }
 
 #[test]
@@ -111,12 +111,13 @@ fn longest_hello_and_refusal_fit_handshake_limit() {
 
 #[test]
 fn negotiation_is_symmetric() {
-    let mine = Hello { versions: 1..=4, frame_bytes_max: 100, ..hello() };
-    let theirs = Hello { versions: 2..=9, frame_bytes_max: 60, from: NodeId(2), to: NodeId(1), ..hello() };
-    let theirs = Hello { store: StoreId(2), ..theirs };
+    let local_hello = Hello { versions: 1..=4, frame_bytes_max: 100, ..hello() };
+    let peer_hello =
+        Hello { versions: 2..=9, frame_bytes_max: 60, from: NodeId(2), to: NodeId(1), ..hello() };
+    let peer_hello = Hello { store: StoreId(2), ..peer_hello };
     let agreement = Agreement { version: 4, frame_bytes_max: 60, proofs: false };
-    assert_eq!(theirs.agree(&mine), Ok(agreement));
-    assert_eq!(mine.agree(&theirs), Ok(agreement));
+    assert_eq!(peer_hello.agree(&local_hello), Ok(agreement));
+    assert_eq!(local_hello.agree(&peer_hello), Ok(agreement));
 }
 
 #[test]

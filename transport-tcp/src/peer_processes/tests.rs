@@ -52,7 +52,7 @@ fn other_store_does_not_replace_connected_process() {
     member.record_frame();
     assert!(processes.admit(NEW, OTHER_DISK).is_none());
     drop(member);
-    let other = processes.admit(NEW, OTHER_DISK).expect("its disk may have been replaced");
+    let other = processes.admit(NEW, OTHER_DISK).expect("the member's disk may have been replaced");
     other.record_frame();
     assert!(processes.admit(OLD, DISK).is_none(), "the other process is still connected");
     drop(other);
@@ -66,11 +66,11 @@ fn recorded_store_replaces_other_store() {
     other.record_frame();
     assert!(processes.admit(OLD, DISK).is_none(), "no disk is recorded for this id yet");
     processes.set_store(Some(DISK));
-    let member = processes.admit(OLD, DISK).expect("its disk is recorded");
+    let member = processes.admit(OLD, DISK).expect("the member's store is recorded");
     assert!(processes.admit(NEW, OTHER_DISK).is_none(), "the member is connected");
     // The member was added again with another disk, and the process on the old disk still runs.
     processes.set_store(Some(OTHER_DISK));
-    let successor = processes.admit(NEW, OTHER_DISK).expect("its disk is recorded now");
+    let successor = processes.admit(NEW, OTHER_DISK).expect("the new store is recorded");
     assert!(processes.admit(OLD, DISK).is_none(), "the old store does not replace the recorded store");
     drop((other, member, successor));
 }

@@ -58,9 +58,9 @@ fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
         3 => bytes.truncate(at),
         4 => drop(bytes.drain(at..at + rng.below(rest.min(64)))),
         5 => {
-            let again = bytes[at..at + rng.below(rest.min(256))].to_vec();
+            let repeated = bytes[at..at + rng.below(rest.min(256))].to_vec();
             let to = rng.below(bytes.len());
-            bytes.splice(to..to, again);
+            bytes.splice(to..to, repeated);
         }
         _ => bytes.extend_from_slice(&other[rng.below(other.len())..]),
     }
@@ -81,12 +81,16 @@ fn repair_checksums(bytes: &mut [u8]) {
     }
 }
 
-/// Decodes `bytes` in reads of `cut` bytes, as a connection does. Returns the number of frames.
-fn read(bytes: &[u8], cut: usize) -> usize {
+/// Decodes `bytes` in reads of `read_bytes` bytes, as a connection does. Returns the number of frames.
+fn read(bytes: &[u8], read_bytes: usize) -> usize {
     let (mut decoder, mut frames) = (Decoder::new(HANDSHAKE_BYTES_MAX), 0);
-    for piece in bytes.chunks(cut.max(1)) {
+    for piece in bytes.chunks(read_bytes.max(1)) {
         decoder.feed(piece);
-        assert!(decoder.capacity() <= bytes.len() + SLACK_BYTES, "it holds {} bytes", decoder.capacity());
+        assert!(
+            decoder.capacity() <= bytes.len() + SLACK_BYTES,
+            "the decoder holds {} bytes",
+            decoder.capacity()
+        );
         loop {
             let Ok(next) = decoder.next() else { return frames };
             let Some((kind, frame)) = next else { break };
@@ -144,11 +148,11 @@ fn fuzz_mutated_corpus_never_panics() {
         if !rng.next().is_multiple_of(4) {
             repair_checksums(&mut bytes);
         }
-        let cut = [1, 31, 1_000, usize::MAX][rng.below(4)];
-        match catch_unwind(AssertUnwindSafe(|| read(&bytes, cut))) {
+        let read_bytes = [1, 31, 1_000, usize::MAX][rng.below(4)];
+        match catch_unwind(AssertUnwindSafe(|| read(&bytes, read_bytes))) {
             Ok(read) => frames += read as u64,
             Err(panic) => {
-                println!("run {runs}, cut at {cut}: {bytes:02x?}");
+                println!("run {runs}, cut at {read_bytes}: {bytes:02x?}");
                 resume_unwind(panic);
             }
         }

@@ -89,7 +89,7 @@ async fn name_is_resolved_for_every_connection() {
     let tcp = a.with_peers(1, [(2, NAME)]).with_config(config()).with_resolver(names.clone());
     let mut a = Member::attach(tcp, &identity(1));
     a.until(&TransportEvent::Unreachable(NodeId(2))).await; // the name does not resolve yet
-    let (_held, dead_address) = crate::member::dead_address();
+    let (_reserved_port, dead_address) = crate::member::dead_address();
     for incarnation in 0..3_u8 {
         // The peer restarts at a new address, and its name follows. An address without a listener is skipped.
         let b = listen().await;
@@ -121,7 +121,7 @@ async fn unresponsive_address_does_not_hide_next_address() {
 #[tokio::test]
 async fn refusal_is_reported_although_next_address_is_dead() {
     let (a, c) = (listen().await, listen().await);
-    let (_held, dead_address) = crate::member::dead_address();
+    let (_reserved_port, dead_address) = crate::member::dead_address();
     let names = MockResolver::default();
     names.set(NAME, &[c.local_addr(), dead_address]);
     let _c = Member::start(c, &identity(3), &[], config());

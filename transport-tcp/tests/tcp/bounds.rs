@@ -26,7 +26,7 @@ async fn fill(member: &mut Member, to: u64) -> u32 {
 async fn full_lane_returns_error_without_blocking_other_lanes() {
     let config = config().data_queue_bytes_max(1 << 20);
     let (mut a, silent) = Member::dialling(config).await;
-    let _reads_nothing = RawPeer::answer(&silent, &identity(2), 1).await;
+    let _reads_nothing = RawPeer::accept(&silent, &identity(2), 1).await;
     fill(&mut a, 2).await;
     a.send(2, Lane::Control, &frame(b"still taken"));
     a.send(2, Lane::Bulk, &frame(b"still taken"));

@@ -74,10 +74,10 @@ async fn assert_reports(member: &mut Member, text: &str, kind: Option<PeerRefusa
 async fn nothing_arrives(members: [Member; 2]) {
     for mut member in members {
         let peer = member.tcp.peers()[0].peer;
-        let _taken_or_not = member.tcp.send(peer, Lane::Data, frame(b"not for you"));
-        for arrival in member.events_within(QUIET_PERIOD).await {
-            let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
-            assert!(expected, "unexpected event {arrival:?}");
+        let _sent = member.tcp.send(peer, Lane::Data, frame(b"not for you"));
+        for event in member.events_within(QUIET_PERIOD).await {
+            let expected = matches!(event, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
+            assert!(expected, "unexpected event {event:?}");
         }
     }
 }
@@ -107,8 +107,8 @@ async fn secret_with_tls_connects() {
 
 #[tokio::test]
 async fn certificate_of_unknown_ca_is_refused() {
-    let (ours, theirs) = (Authority::default(), Authority::default());
-    let [mut a, mut b] = pair([Some(ours.tls(&name(1))), Some(theirs.tls(&name(2)))]).await;
+    let (our_ca, other_ca) = (Authority::default(), Authority::default());
+    let [mut a, mut b] = pair([Some(our_ca.tls(&name(1))), Some(other_ca.tls(&name(2)))]).await;
     assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
     assert_reports(&mut b, "does not accept the certificate of", None).await;
     nothing_arrives([a, b]).await;
@@ -128,7 +128,7 @@ async fn server_certificate_of_other_node_is_refused() {
 }
 
 /// Dials node 1 as node 2, with a certificate for `name` and the ALPN protocol `application`. Returns the bytes of the response.
-async fn answer_to_caller(
+async fn response_to_client(
     authority: &Authority,
     name: &str,
     application: Option<&[u8]>,
@@ -150,9 +150,9 @@ async fn answer_to_caller(
     let to = ServerName::try_from(self::name(1)).unwrap();
     let mut caller = TlsConnector::from(Arc::new(config)).connect(to, stream).await.unwrap();
     caller.write_all(&RawFrame::hello(&hello([1, 1], &identity(2), 1)).bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    let _end = caller.read_to_end(&mut answer).await;
-    answer
+    let mut response = Vec::new();
+    let _end = caller.read_to_end(&mut response).await;
+    response
 }
 
 /// Node 3 presents its own certificate, but claims to be node 2 in its hello.
@@ -160,10 +160,10 @@ async fn answer_to_caller(
 async fn client_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
     // The real node 2 is not started, because its connection would clear the refusal from the status.
-    let (_held, dead_address) = crate::member::dead_address();
+    let (_reserved_port, dead_address) = crate::member::dead_address();
     let mut a = member(listen().await, 1, &[(2, dead_address)], &authority.tls(&name(1)));
-    let answer = answer_to_caller(&authority, &name(3), Some(b"quorate"), &a).await;
-    assert_eq!((answer[3], answer[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&answer));
+    let response = response_to_client(&authority, &name(3), Some(b"quorate"), &a).await;
+    assert_eq!((response[3], response[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&response));
     assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
 }
 
@@ -172,10 +172,10 @@ async fn client_certificate_of_other_node_is_refused() {
 async fn client_without_alpn_is_refused() {
     let authority = Authority::default();
     let a = listen().await;
-    let (_held, dead_address) = crate::member::dead_address();
+    let (_reserved_port, dead_address) = crate::member::dead_address();
     let mut a = member(a, 1, &[(2, dead_address)], &authority.tls(&name(1)));
-    let answer = answer_to_caller(&authority, &name(2), None, &a).await;
-    assert_eq!((answer[3], answer[32]), (REFUSAL, 11), "{}", String::from_utf8_lossy(&answer));
+    let response = response_to_client(&authority, &name(2), None, &a).await;
+    assert_eq!((response[3], response[32]), (REFUSAL, 11), "{}", String::from_utf8_lossy(&response));
     assert_reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
 }
 
@@ -191,11 +191,11 @@ async fn server_without_alpn_is_refused() {
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&key).unwrap())
         .unwrap();
-    let answerer = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = answerer.local_addr().unwrap();
-    let answering = tokio::spawn(async move {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let at = listener.local_addr().unwrap();
+    let accept_task = tokio::spawn(async move {
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        while let Ok((stream, _)) = answerer.accept().await {
+        while let Ok((stream, _)) = listener.accept().await {
             if let Ok(mut stream) = acceptor.accept(stream).await {
                 let _end = stream.read_to_end(&mut Vec::new()).await;
             }
@@ -203,7 +203,7 @@ async fn server_without_alpn_is_refused() {
     });
     let mut a = member(listen().await, 1, &[(2, at)], &authority.tls(&name(1)));
     assert_reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
-    answering.abort();
+    accept_task.abort();
 }
 
 #[tokio::test]
@@ -220,7 +220,7 @@ async fn member_without_tls_is_refused() {
 async fn plaintext_client_is_refused_with_reason() {
     let authority = Authority::default();
     let [a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
-    let mut caller = RawPeer::call(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
+    let mut caller = RawPeer::dial_with_hello(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
     let refusal = caller.read_frame().await.unwrap();
     assert_eq!((refusal.kind, refusal.head[0]), (REFUSAL, 11));
     caller.wait_closed().await;
@@ -253,12 +253,12 @@ async fn replaced_certificates_apply_to_new_connections() {
     let peers = [(1, a.tcp.local_addr()), (2, b_at)];
     drop(b);
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    let again = crate::reconnects::listen_again(b_at).await;
-    let mut late = member(again, 2, &peers, &old.tls(&name(2)));
+    let listener = crate::reconnects::listen_again(b_at).await;
+    let mut late = member(listener, 2, &peers, &old.tls(&name(2)));
     assert_reports(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
     drop(late);
-    let again = crate::reconnects::listen_again(b_at).await;
-    let mut b = member(again, 2, &peers, &certificates[1]);
+    let listener = crate::reconnects::listen_again(b_at).await;
+    let mut b = member(listener, 2, &peers, &certificates[1]);
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.exchange_frames(&mut b).await;
 }

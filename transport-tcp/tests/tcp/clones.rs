@@ -25,17 +25,17 @@ async fn clone_of_a_running_member_is_refused_with_both_addresses() {
 async fn moved_member_with_unresponsive_old_process_is_admitted() {
     let (mut a, listener) = Member::dialling(config()).await;
     let (old, at_a) = (identity(2), a.tcp.local_addr());
-    let _answered = RawPeer::answer(&listener, &old, 1).await;
+    let _accepted = RawPeer::accept(&listener, &old, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    let mut called = RawPeer::connect_as(at_a, &old, 1).await;
+    let mut inbound = RawPeer::connect_as(at_a, &old, 1).await;
     let _moved = RawPeer::connect_as(at_a, &identity(2), 1).await;
-    called.wait_closed().await;
+    inbound.wait_closed().await;
 }
 
 /// The clone was admitted while this node could not reach the original.
 #[tokio::test]
 async fn original_responding_at_its_address_replaces_clone() {
-    let (mut a, at_a, _held) = Member::alone().await;
+    let (mut a, at_a, _reserved_port) = Member::alone().await;
     let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
     original.until(&TransportEvent::Connected(NodeId(1))).await;
     let mut clone = Member::start(listen().await, &identity(2), &[(1, at_a)], config());

@@ -26,7 +26,7 @@ async fn repeated_refusal_by_peer_is_reported_once() {
         raw_peer.wait_closed().await;
     }
     let reports = a.events_within(Duration::from_millis(100)).await;
-    let refusals = reports.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
+    let refusals = reports.iter().filter(|event| matches!(event, TransportEvent::Refused { .. }));
     assert_eq!(refusals.count(), 1, "{reports:?}");
     let shown = a.tcp.peers()[0].refusal.clone().unwrap();
     assert_eq!((shown.kind, &*shown.reason), (PeerRefusalKind::Cluster, text));
@@ -34,15 +34,15 @@ async fn repeated_refusal_by_peer_is_reported_once() {
 
 #[tokio::test]
 async fn repeated_refusal_of_peer_is_reported_once() {
-    let (mut a, at, _held) = Member::alone().await;
+    let (mut a, at, _reserved_port) = Member::alone().await;
     let other = Identity { cluster: ClusterName::new("plantation").unwrap(), ..identity(2) };
     for _ in 0..TIMES {
-        let mut raw_peer = RawPeer::call(at, &hello([1, 1], &other, 1)).await;
+        let mut raw_peer = RawPeer::dial_with_hello(at, &hello([1, 1], &other, 1)).await;
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, REFUSAL);
         raw_peer.wait_closed().await;
     }
     let reports = a.events_within(Duration::from_millis(100)).await;
-    let refusals = reports.iter().filter(|arrival| matches!(arrival, TransportEvent::Refused { .. }));
+    let refusals = reports.iter().filter(|event| matches!(event, TransportEvent::Refused { .. }));
     assert_eq!(refusals.count(), 1, "{reports:?}");
     assert_eq!(a.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::Cluster);
 }

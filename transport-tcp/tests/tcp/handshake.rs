@@ -15,7 +15,7 @@ use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// Returns the kind of refusal in the member's status for its only peer.
-fn shown(member: &Member) -> Option<PeerRefusalKind> {
+fn status_refusal_kind(member: &Member) -> Option<PeerRefusalKind> {
     member.tcp.peers()[0].refusal.as_ref().map(|refusal| refusal.kind)
 }
 
@@ -30,11 +30,11 @@ async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, tex
         for word in text {
             assert!(reason.contains(word), "{reason:?} lacks {word:?}");
         }
-        assert_eq!(shown(member), Some(kind));
+        assert_eq!(status_refusal_kind(member), Some(kind));
     }
     for member in [&mut a, &mut b] {
-        for arrival in member.events_within(QUIET_PERIOD).await {
-            assert!(matches!(arrival, TransportEvent::Unreachable(_)), "{arrival:?} came after the refusal");
+        for event in member.events_within(QUIET_PERIOD).await {
+            assert!(matches!(event, TransportEvent::Unreachable(_)), "{event:?} came after the refusal");
         }
     }
 }
@@ -72,17 +72,17 @@ async fn wrong_node_at_address_is_refused() {
     assert_eq!([reports[0].0, reports[1].0], [Some(NodeId(2)), Some(NodeId(3))]);
     assert!(reports[0].1.contains("looked for node 2 where node 3 answers"), "{reports:?}");
     assert!(reports[1].1.contains("node 3 is not among the peers of node 1"), "{reports:?}");
-    assert_eq!(shown(&a), Some(PeerRefusalKind::WrongNode));
+    assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::WrongNode));
     let mut reports = [c.refusal().await.1, c.refusal().await.1];
     // The status of node 3 shows whichever refusal came last.
     let kinds = [PeerRefusalKind::WrongNode, PeerRefusalKind::Stranger];
-    assert!(shown(&c).is_some_and(|kind| kinds.contains(&kind)));
+    assert!(status_refusal_kind(&c).is_some_and(|kind| kinds.contains(&kind)));
     reports.sort();
     assert!(reports[0].contains("looked for node 2 where node 3 answers"), "{reports:?}");
     assert!(reports[1].contains("node 3 is not among the peers of node 1"), "{reports:?}");
     for member in [&mut a, &mut c] {
         let later = member.events_within(QUIET_PERIOD).await;
-        assert!(later.iter().all(|arrival| matches!(arrival, TransportEvent::Unreachable(_))), "{later:?}");
+        assert!(later.iter().all(|event| matches!(event, TransportEvent::Unreachable(_))), "{later:?}");
     }
 }
 
@@ -93,7 +93,7 @@ async fn own_node_id_is_refused() {
     let mut a = Member::start(a, &identity(1), &[(2, address)], config());
     let twin = identity(1);
     for _ in 0..3 {
-        let mut raw_peer = RawPeer::call(address, &hello([1, 1], &twin, 1)).await;
+        let mut raw_peer = RawPeer::dial_with_hello(address, &hello([1, 1], &twin, 1)).await;
         let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!(refusal.kind, REFUSAL);
         assert!(String::from_utf8_lossy(&refusal.head).contains("two processes call themselves node 1"));
@@ -101,44 +101,43 @@ async fn own_node_id_is_refused() {
     }
     // The member also dials itself as node 2, which causes the same refusal.
     let later = a.events_within(QUIET_PERIOD).await;
-    let reports = later
-        .iter()
-        .filter(|arrival| matches!(arrival, TransportEvent::Refused { peer: Some(NodeId(1)), .. }));
+    let reports =
+        later.iter().filter(|event| matches!(event, TransportEvent::Refused { peer: Some(NodeId(1)), .. }));
     assert_eq!(reports.count(), 1, "{later:?}");
 }
 
 #[tokio::test]
 async fn second_process_with_same_id_is_refused() {
-    let (mut a, address, _held) = Member::alone().await;
+    let (mut a, address, _reserved_port) = Member::alone().await;
     let (first, second) = (identity(2), identity(2));
     let mut older = RawPeer::connect_as(address, &first, 1).await;
     let _newer = RawPeer::connect_as(address, &second, 1).await;
     older.wait_closed().await;
     // A replaced incarnation that connects again must still be running, so 2 processes share the ID.
-    let mut older = RawPeer::call(address, &hello([1, 1], &first, 1)).await;
+    let mut older = RawPeer::dial_with_hello(address, &hello([1, 1], &first, 1)).await;
     assert_eq!(older.read_frame().await.unwrap().kind, REFUSAL);
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
     assert!(reason.contains("two processes call themselves node 2"), "{reason}");
-    assert_eq!(shown(&a), Some(PeerRefusalKind::SameNode));
+    assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::SameNode));
 }
 
 /// An operator starts a second node with the ID of a running member and its own data directory.
 #[tokio::test]
 async fn duplicate_id_does_not_displace_connected_member() {
-    let (mut a, address, _held) = Member::alone().await;
+    let (mut a, address, _reserved_port) = Member::alone().await;
     let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
-    let mut there = RawPeer::connect_as(address, &member, 1).await;
+    let mut connected = RawPeer::connect_as(address, &member, 1).await;
     assert!(!accepts(address, &mistaken).await);
     assert!(a.refusal().await.1.contains("two processes call themselves node 2"));
-    there.write(&RawFrame::message(1, b"still here").bytes()).await;
+    connected.write(&RawFrame::message(1, b"still here").bytes()).await;
     assert_eq!(a.frame().await.1, frame(b"still here"));
 }
 
 /// The member restarts, and a process with the same ID and another store has connected first.
 #[tokio::test]
 async fn duplicate_id_does_not_lock_out_restarted_member() {
-    let (mut a, address, _held) = Member::alone().await;
+    let (mut a, address, _reserved_port) = Member::alone().await;
     let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
     a.tcp.set_store(member.node, Some(member.store));
     let mut duplicate = RawPeer::connect_as(address, &mistaken, 1).await;
@@ -151,13 +150,13 @@ async fn duplicate_id_does_not_lock_out_restarted_member() {
 
 /// Returns whether the node at `address` accepts this incarnation of node 2, and then disconnects.
 async fn accepts(address: SocketAddr, incarnation: &Identity) -> bool {
-    let mut raw_peer = RawPeer::call(address, &hello([1, 1], incarnation, 1)).await;
+    let mut raw_peer = RawPeer::dial_with_hello(address, &hello([1, 1], incarnation, 1)).await;
     raw_peer.read_frame().await.unwrap().kind == HELLO
 }
 
 #[tokio::test]
 async fn late_hello_of_dead_process_does_not_lock_out_successor() {
-    let (mut a, address, _held) = Member::alone().await;
+    let (mut a, address, _reserved_port) = Member::alone().await;
     let (dead, live) = (identity(2), identity(2));
     let mut before = RawPeer::connect_as(address, &live, 1).await;
     assert!(accepts(address, &dead).await, "an unknown incarnation counts as newer");
@@ -183,22 +182,22 @@ async fn late_hello_of_dead_process_does_not_lock_out_successor() {
 
 #[tokio::test]
 async fn inbound_incompatible_version_is_refused() {
-    let (mut a, address, _held) = Member::alone().await;
+    let (mut a, address, _reserved_port) = Member::alone().await;
     let newer = identity(2);
     for _ in 0..3 {
-        let mut raw_peer = RawPeer::call(address, &hello([2, 9], &newer, 1)).await;
+        let mut raw_peer = RawPeer::dial_with_hello(address, &hello([2, 9], &newer, 1)).await;
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, REFUSAL);
     }
     let (_, reason) = a.refusal().await;
     assert!(reason.contains("node 2 speaks the protocol versions 2 to 9, node 1 1 to 1"), "{reason}");
-    assert_eq!(shown(&a), Some(PeerRefusalKind::Version));
+    assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
     let later = a.events_within(QUIET_PERIOD).await;
-    assert!(!later.iter().any(|arrival| matches!(arrival, TransportEvent::Refused { .. })), "{later:?}");
+    assert!(!later.iter().any(|event| matches!(event, TransportEvent::Refused { .. })), "{later:?}");
     // A peer that also supports our version is accepted, whatever a later version appends to its hello.
     let mut raw_peer = RawPeer::dial(address).await;
-    let mut from_the_future = hello([1, 9], &newer, 1);
-    from_the_future.extend(b"and a favourite colour");
-    raw_peer.write(&RawFrame::hello(&from_the_future).bytes()).await;
+    let mut newer_hello = hello([1, 9], &newer, 1);
+    newer_hello.extend(b"and a favourite colour");
+    raw_peer.write(&RawFrame::hello(&newer_hello).bytes()).await;
     assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
     raw_peer.write(&RawFrame::message(1, b"hi").bytes()).await;
     assert_eq!(a.frame().await, (NodeId(2), frame(b"hi")));
@@ -217,6 +216,6 @@ async fn outbound_incompatible_version_is_refused() {
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
     assert!(reason.contains("node 2 speaks the protocol versions 7 to 9"), "{reason}");
-    assert_eq!(shown(&a), Some(PeerRefusalKind::Version));
+    assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
     raw_peer.wait_closed().await;
 }

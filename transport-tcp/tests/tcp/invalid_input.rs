@@ -23,7 +23,7 @@ async fn assert_closed_on(bytes: &[u8], reason: &str) {
     let end = caller.stream.read_to_end(&mut rest);
     let _end_or_reset =
         timeout(Duration::from_secs(20), end).await.expect("the connection is closed in time");
-    assert!(rest.is_empty(), "no answer for a peer that does not know the protocol");
+    assert!(rest.is_empty(), "the node must not respond to a peer that does not know the protocol");
     assert_still_connected(&mut a, &mut b).await;
     assert_eq!(lines_with(&[&address.to_string(), reason]), 1, "expected exactly 1 log line with: {reason}");
 }
@@ -88,14 +88,14 @@ async fn message_before_hello_closes_connection() {
 
 /// Starts 2 connected members. The first also accepts node 3, which the test impersonates. The socket reserves the address of node 3.
 async fn pair_that_knows_node_3(config: TcpConfig) -> (Member, Member, TcpSocket) {
-    let ((a, b), (held, address)) = (Member::connected_pair(config).await, dead_address());
+    let ((a, b), (reserved_port, address)) = (Member::connected_pair(config).await, dead_address());
     a.tcp.set_address(NodeId(3), &address.to_string());
-    (a, b, held)
+    (a, b, reserved_port)
 }
 
 /// Sends `bytes` after a valid handshake. Asserts that the connection is closed with `reason`, and that only the earlier frames arrive.
 async fn assert_peer_closed_on(bytes: &[u8], reason: &str) {
-    let (mut a, mut b, _held) = pair_that_knows_node_3(config()).await;
+    let (mut a, mut b, _reserved_port) = pair_that_knows_node_3(config()).await;
     let rogue = identity(3);
     let address: SocketAddr = a.tcp.local_addr();
     let lines_before = lines_with(&["closed a connection", reason]);
@@ -170,7 +170,7 @@ async fn second_hello_closes_connection() {
 
 #[tokio::test]
 async fn unknown_optional_kind_is_skipped_and_ping_gets_pong() {
-    let (mut a, _b, _held) = pair_that_knows_node_3(config()).await;
+    let (mut a, _b, _reserved_port) = pair_that_knows_node_3(config()).await;
     let mut peer = RawPeer::connect_as(a.tcp.local_addr(), &identity(3), 1).await;
     peer.write(&RawFrame { kind: 99, flags: 0, ..RawFrame::message(1, b"a new idea") }.bytes()).await;
     peer.write(&RawFrame { kind: PING, flags: 0, ..RawFrame::message(2, b"") }.bytes()).await;
@@ -182,7 +182,7 @@ async fn unknown_optional_kind_is_skipped_and_ping_gets_pong() {
 
 #[tokio::test]
 async fn frame_of_other_group_is_skipped() {
-    let (mut a, _b, _held) = pair_that_knows_node_3(config()).await;
+    let (mut a, _b, _reserved_port) = pair_that_knows_node_3(config()).await;
     let mut peer = RawPeer::connect_as(a.tcp.local_addr(), &identity(3), 1).await;
     let mut other = RawFrame::message(1, b"for others").bytes();
     other[16] = 5;
@@ -196,13 +196,13 @@ async fn frame_of_other_group_is_skipped() {
 #[tokio::test]
 async fn idle_connections_do_not_lock_out_peer() {
     // The long timeout ensures that only `handshakes_max` closes connections.
-    let (mut a, mut b, _held) =
+    let (mut a, mut b, _reserved_port) =
         pair_that_knows_node_3(config().handshakes_max(4).handshake_timeout(Duration::from_secs(600))).await;
     let mut idle_peers = Vec::new();
     for _ in 0..40 {
         idle_peers.push(RawPeer::dial(a.tcp.local_addr()).await);
     }
-    let mut newcomer = RawPeer::call(a.tcp.local_addr(), &hello([1, 1], &identity(3), 1)).await;
+    let mut newcomer = RawPeer::dial_with_hello(a.tcp.local_addr(), &hello([1, 1], &identity(3), 1)).await;
     assert_eq!(newcomer.read_frame().await.unwrap().kind, HELLO);
     for silent in &mut idle_peers[..36] {
         silent.wait_closed().await;

@@ -89,10 +89,10 @@ impl Member {
     /// Starts node 1 with an unreachable peer 2, which the test can impersonate. Also returns the address of node 1, and the socket that
     /// reserves the address of node 2.
     pub(crate) async fn alone() -> (Self, SocketAddr, TcpSocket) {
-        let (held, dead_address) = dead_address();
+        let (reserved_port, dead_address) = dead_address();
         let member = Self::start(listen().await, &identity(1), &[(2, dead_address)], config());
         let address = member.tcp.local_addr();
-        (member, address, held)
+        (member, address, reserved_port)
     }
 
     /// Starts node 1. Also returns the listener at which node 1 dials node 2, which the test impersonates.
@@ -171,13 +171,13 @@ impl Member {
 
     /// Returns all events that arrive within `wait`.
     pub(crate) async fn events_within(&mut self, wait: Duration) -> Vec<TransportEvent> {
-        let mut arrivals = Vec::new();
+        let mut events = Vec::new();
         let gather = async {
             loop {
-                arrivals.push(poll_fn(|cx| self.tcp.poll_arrival(cx)).await);
+                events.push(poll_fn(|cx| self.tcp.poll_arrival(cx)).await);
             }
         };
         let _: Result<(), _> = timeout(wait, gather).await;
-        arrivals
+        events
     }
 }

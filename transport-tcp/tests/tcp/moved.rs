@@ -13,9 +13,9 @@ use crate::member::{Member, config, dead_address, frame, identity, listen};
 async fn stale_log_address_falls_back_to_configured_address() {
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
-    let (_held, before) = dead_address();
+    let (_reserved_port, old_address) = dead_address();
     let mut a = Member::start(a, &identity(1), &peers, config());
-    a.tcp.set_address(NodeId(2), &before.to_string());
+    a.tcp.set_address(NodeId(2), &old_address.to_string());
     let mut b = Member::start(b, &identity(2), &peers, config());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.until_open().await;
@@ -46,17 +46,17 @@ async fn other_member_at_old_address_is_skipped() {
 async fn working_log_address_overrides_configured_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let port = b.local_addr().port();
-    let (given, set) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
+    let (configured, from_log) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
     let mut b = Member::attach(b.with_peers(2, [(1, "127.0.0.1:0")]).with_config(config()), &identity(2));
-    let a = listen().await.with_peers(1, [(2, given)]).with_config(config());
+    let a = listen().await.with_peers(1, [(2, configured)]).with_config(config());
     let mut a = Member::attach(a, &identity(1));
     a.until(&TransportEvent::Connected(NodeId(2))).await;
-    a.tcp.set_address(NodeId(2), &set);
+    a.tcp.set_address(NodeId(2), &from_log);
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Data, &frame(b"there"));
     assert_eq!(b.frame().await, (NodeId(1), frame(b"there")));
-    assert_eq!(*a.tcp.peers()[0].address, *set);
+    assert_eq!(*a.tcp.peers()[0].address, *from_log);
 }
 
 #[tokio::test]
@@ -81,19 +81,19 @@ async fn invalid_address_is_refused_at_once() {
     let tcp = Tcp::bind(1, &peers[..1]).await.unwrap();
     assert_eq!(tcp.check_address(" tcp://node-2:7000/").unwrap(), "node-2:7000");
     assert_eq!(tcp.check_address("").unwrap(), "", "an empty address is valid");
-    for none in ["node-2", "node-2:0", "node-2:65536"] {
-        assert!(tcp.check_address(none).unwrap_err().to_string().contains("write"), "{none}");
+    for invalid in ["node-2", "node-2:0", "node-2:65536"] {
+        assert!(tcp.check_address(invalid).unwrap_err().to_string().contains("write"), "{invalid}");
     }
 }
 
 #[tokio::test]
 async fn peer_outage_and_recovery_are_logged_once() {
-    let (held, gone) = dead_address();
+    let (reserved_port, dead_at) = dead_address();
     let a = listen().await;
     let at_a = a.local_addr();
     let config = config().idle_timeout(Duration::from_millis(100));
-    let mut a = Member::start(a, &identity(1), &[(2, gone)], config.clone());
-    let lines = |text: &str| lines_with(&[text, &gone.to_string()]);
+    let mut a = Member::start(a, &identity(1), &[(2, dead_at)], config.clone());
+    let lines = |text: &str| lines_with(&[text, &dead_at.to_string()]);
     while a.tcp.peers()[0].refusal.is_none() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -101,8 +101,8 @@ async fn peer_outage_and_recovery_are_logged_once() {
     let why = shown.refusal.unwrap();
     assert_eq!((shown.reach, why.kind), (ConnectionState::Closed, PeerRefusalKind::OutOfReach));
     assert!(why.reason.contains("refused"), "{}", why.reason);
-    drop(held);
-    let b = crate::reconnects::listen_again(gone).await;
+    drop(reserved_port);
+    let b = crate::reconnects::listen_again(dead_at).await;
     let _b = Member::start(b, &identity(2), &[(1, at_a)], config);
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     assert_eq!((lines("out of reach"), lines("reconnected")), (1, 1));

@@ -9,18 +9,18 @@ use crate::member::{Member, config, dead_address, frame, identity, listen};
 use crate::raw_peer::{HELLO, RawFrame, RawPeer, hello};
 
 /// Number of replayed connections.
-const PLAYS: u64 = 300;
+const REPLAYS: u64 = 300;
 
 /// Records the bytes that a member sends on a consensus connection, starting with its hello.
 async fn recorded() -> Vec<u8> {
-    let answerer = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = answerer.local_addr().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let at = listener.local_addr().unwrap();
     let mut member = Member::start(listen().await, &identity(2), &[(1, at)], config());
     for number in 0..20_u8 {
         let lane = if number % 3 == 0 { Lane::Control } else { Lane::Data };
         member.send(1, lane, &frame(&vec![number; usize::from(number) * 40]));
     }
-    let (mut stream, _) = answerer.accept().await.unwrap();
+    let (mut stream, _) = listener.accept().await.unwrap();
     let mut bytes = vec![0; 32];
     stream.read_exact(&mut bytes).await.unwrap();
     let mut rest = vec![0; usize::from(bytes[8])];
@@ -51,8 +51,8 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
             1 => bytes[at..].fill(next_random(seed) as u8),
             2 => bytes.truncate(at + 1),
             _ => {
-                let again = bytes[at..].to_vec();
-                bytes.extend(again);
+                let repeated = bytes[at..].to_vec();
+                bytes.extend(repeated);
             }
         }
     }
@@ -76,32 +76,32 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
 async fn mutated_traffic_does_not_affect_other_peers() {
     let session = recorded().await;
     let hello_len = 32 + usize::from(session[8]);
-    let (_held, dead_address) = dead_address();
+    let (_reserved_port, dead_address) = dead_address();
     let mut a =
         Member::start(listen().await, &identity(1), &[(2, dead_address), (3, dead_address)], config());
     let at = a.tcp.local_addr();
     let honest_identity: Identity = identity(3);
     let mut honest = RawPeer::connect_as(at, &honest_identity, 1).await;
     let (mut seed, mut sequence) = (7, 0);
-    for play in 0..PLAYS {
+    for replay in 0..REPLAYS {
         let bytes = mutated(&session, hello_len, &mut seed);
         let mut peer = TcpStream::connect(at).await.unwrap();
-        let _taken_or_cut_off = peer.write_all(&bytes).await;
+        let _written = peer.write_all(&bytes).await;
         let _ = peer.shutdown().await;
         let mut sent = Vec::new();
         let ended = timeout(Duration::from_secs(20), peer.read_to_end(&mut sent)).await;
         assert!(
             ended.is_ok(),
-            "play {play}: the node did not close the connection after the peer's shutdown"
+            "play {replay}: the node did not close the connection after the peer's shutdown"
         );
-        assert!(sent.is_empty() || sent[3] == HELLO, "play {play}");
+        assert!(sent.is_empty() || sent[3] == HELLO, "play {replay}");
         // Another peer is still served on its existing connection.
         sequence += 1;
         honest.write(&RawFrame::message(sequence, &sequence.to_le_bytes()).bytes()).await;
         loop {
             let (from, received) = a.frame().await;
             if from == NodeId(3) {
-                assert_eq!(received, frame(&sequence.to_le_bytes()), "play {play}");
+                assert_eq!(received, frame(&sequence.to_le_bytes()), "play {replay}");
                 break;
             }
         }

@@ -24,18 +24,18 @@ fn run(script: &str, directory: &Path) {
 
 #[tokio::test]
 async fn documented_openssl_commands_make_working_certificates() {
-    let is_there = |program: &str, word| Command::new(program).arg(word).output().is_ok();
-    if !is_there("openssl", "version") || !is_there("bash", "--version") {
+    let is_installed = |program: &str, word| Command::new(program).arg(word).output().is_ok();
+    if !is_installed("openssl", "version") || !is_installed("bash", "--version") {
         println!("skipped: openssl and bash are needed");
         return;
     }
     let directory = std::env::temp_dir().join(format!("quorate-recipe-{}", std::process::id()));
     std::fs::create_dir(&directory).unwrap();
-    let whole = documented_commands();
-    run(&whole, &directory);
+    let commands = documented_commands();
+    run(&commands, &directory);
     // Repeat the per-node commands for node 1.
-    let at = whole.match_indices("openssl req").nth(1).unwrap().0;
-    run(&whole[at..].replace("node-2", "node-1").replace("node 2", "node 1"), &directory);
+    let at = commands.match_indices("openssl req").nth(1).unwrap().0;
+    run(&commands[at..].replace("node-2", "node-1").replace("node 2", "node 1"), &directory);
     let tls = |id: u64| {
         let file = |name: String| directory.join(name);
         let (certificate, key) = (file(format!("node-{id}.pem")), file(format!("node-{id}-key.pem")));

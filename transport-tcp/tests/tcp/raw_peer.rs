@@ -86,7 +86,7 @@ impl RawPeer {
     }
 
     /// Connects and sends `hello`.
-    pub(crate) async fn call(address: SocketAddr, hello: &[u8]) -> Self {
+    pub(crate) async fn dial_with_hello(address: SocketAddr, hello: &[u8]) -> Self {
         let mut raw_peer = Self::dial(address).await;
         raw_peer.write(&RawFrame::hello(hello).bytes()).await;
         raw_peer
@@ -94,13 +94,13 @@ impl RawPeer {
 
     /// Dials and completes the handshake.
     pub(crate) async fn connect_as(address: SocketAddr, me: &Identity, to: u64) -> Self {
-        let mut raw_peer = Self::call(address, &hello([1, 1], me, to)).await;
+        let mut raw_peer = Self::dial_with_hello(address, &hello([1, 1], me, to)).await;
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
         raw_peer
     }
 
     /// Accepts a connection and completes the handshake as node `me`.
-    pub(crate) async fn answer(listener: &TcpListener, me: &Identity, peer: u64) -> Self {
+    pub(crate) async fn accept(listener: &TcpListener, me: &Identity, peer: u64) -> Self {
         let (stream, _) = timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap();
         let mut raw_peer = Self { stream };
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);

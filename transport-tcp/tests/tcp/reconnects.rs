@@ -44,10 +44,10 @@ async fn restarted_peer_reconnects() {
 async fn starting_peer_is_dialled_without_backoff() {
     let day = Duration::from_secs(24 * 3600);
     let long_backoff = config().backoff_min(day).backoff_max(day);
-    let (held, b_at) = dead_address();
+    let (reserved_port, b_at) = dead_address();
     let mut a = Member::start(listen().await, &identity(1), &[(2, b_at)], long_backoff);
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    drop(held);
+    drop(reserved_port);
     for _ in 0..2 {
         let b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a.tcp.local_addr())], config());
         a.until(&TransportEvent::Connected(NodeId(2))).await;
@@ -58,11 +58,11 @@ async fn starting_peer_is_dialled_without_backoff() {
 
 #[tokio::test]
 async fn never_started_peer_is_reported_unreachable_once() {
-    let (_held, gone) = dead_address();
-    let peers = [(2, gone.to_string()), (3, "name.invalid:7000".to_owned())];
+    let (_reserved_port, dead_at) = dead_address();
+    let peers = [(2, dead_at.to_string()), (3, "name.invalid:7000".to_owned())];
     let mut a = Member::attach(listen().await.with_peers(1, &peers).with_config(config()), &identity(1));
     let mut reports = [a.next().await, a.next().await];
-    reports.sort_by_key(|arrival| format!("{arrival:?}"));
+    reports.sort_by_key(|event| format!("{event:?}"));
     assert_eq!(reports, [TransportEvent::Unreachable(NodeId(2)), TransportEvent::Unreachable(NodeId(3))]);
     assert_eq!(a.events_within(Duration::from_millis(100)).await, []);
 }
@@ -84,13 +84,13 @@ async fn unresponsive_peer_times_out() {
     let (mut a, b) = Member::dialling(config).await;
     // The peer's OS still accepts bytes, but no process responds to pings.
     let me = identity(2);
-    let mut answered = RawPeer::answer(&b, &me, 1).await;
+    let mut accepted = RawPeer::accept(&b, &me, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     // The inbound connection stays idle too.
     let mut dialled = RawPeer::connect_as(a.tcp.local_addr(), &me, 1).await;
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
-    assert_eq!(answered.read_frame().await.unwrap().kind, PING);
-    answered.wait_closed().await;
+    assert_eq!(accepted.read_frame().await.unwrap().kind, PING);
+    accepted.wait_closed().await;
     dialled.wait_closed().await;
 }
 
@@ -98,7 +98,7 @@ async fn unresponsive_peer_times_out() {
 async fn peer_that_stops_reading_times_out() {
     let config = config().idle_timeout(Duration::from_millis(200));
     let (mut a, b) = Member::dialling(config).await;
-    let _reads_nothing = RawPeer::answer(&b, &identity(2), 1).await;
+    let _reads_nothing = RawPeer::accept(&b, &identity(2), 1).await;
     let large = Frame { head: crate::member::bytes(1 << 20, 0), ..Frame::default() };
     for _ in 0..60 {
         a.send(2, Lane::Data, &large);
@@ -124,7 +124,7 @@ async fn idle_connection_stays_open() {
 
 #[tokio::test]
 async fn new_connection_closes_old_connection() {
-    let (mut a, a_at, _held) = Member::alone().await;
+    let (mut a, a_at, _reserved_port) = Member::alone().await;
     let me = identity(2);
     let mut old = RawPeer::connect_as(a_at, &me, 1).await;
     old.write(&RawFrame::message(1, b"first").bytes()).await;
@@ -142,7 +142,7 @@ async fn new_connection_closes_old_connection() {
 async fn lost_bulk_connection_does_not_affect_other_lanes() {
     let me = identity(2);
     let (mut a, b) = Member::dialling(config()).await;
-    let mut consensus = RawPeer::answer(&b, &me, 1).await;
+    let mut consensus = RawPeer::accept(&b, &me, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Bulk, &frame(b"chunk"));
     let (stream, _) = b.accept().await.unwrap();
@@ -180,9 +180,9 @@ async fn invalid_setup_fails_at_start() {
     assert_contains(Tcp::bind(2, &taken).await.unwrap_err(), "is in use; stop the other process");
     assert_contains(tcp.attach(&identity(2)).unwrap_err(), "bound for node 1, and node 2 attaches it");
     let wrong = config().frame_bytes_max(usize::MAX);
-    let mut unfit = Tcp::bind(1, &peers).await.unwrap().with_config(wrong);
+    let mut misconfigured = Tcp::bind(1, &peers).await.unwrap().with_config(wrong);
     assert_contains(
-        unfit.attach(&identity(1)).unwrap_err(),
+        misconfigured.attach(&identity(1)).unwrap_err(),
         "frame_bytes_max is 18446744073709551615; it may be 1 to 64 MiB",
     );
     let mut elsewhere = Tcp::bind(1, &peers).await.unwrap();
@@ -235,8 +235,8 @@ async fn peer_can_be_added_moved_and_removed() {
     a.send(2, Lane::Data, &frame(b"here"));
     assert_eq!(moved.frame().await.1, frame(b"here"));
     // Setting the same address again changes nothing.
-    let shown = a.tcp.peers();
-    a.tcp.set_address(NodeId(2), &shown[0].address);
+    let status = a.tcp.peers();
+    a.tcp.set_address(NodeId(2), &status[0].address);
     moved.until_open().await;
     moved.send(1, Lane::Data, &frame(b"from here"));
     assert_eq!(a.frame().await.1, frame(b"from here"));
@@ -246,23 +246,23 @@ async fn peer_can_be_added_moved_and_removed() {
     assert_eq!(a.tcp.peers(), []);
     moved.until(&TransportEvent::Unreachable(NodeId(1))).await;
     assert!(moved.refusal().await.1.contains("node 2 is not among the peers of node 1"));
-    a.tcp.set_address(NodeId(2), &shown[0].address);
+    a.tcp.set_address(NodeId(2), &status[0].address);
     moved.until(&TransportEvent::Connected(NodeId(1))).await;
 }
 
 #[tokio::test]
 async fn status_shows_state_of_every_connection() {
-    let (_held, gone) = dead_address();
+    let (_reserved_port, dead_at) = dead_address();
     let b = listen().await;
-    let peers = [(2, b.local_addr()), (3, gone)];
+    let peers = [(2, b.local_addr()), (3, dead_at)];
     let mut a = Member::start(listen().await, &identity(1), &peers, config());
-    let shown = a.tcp.peers();
-    assert_eq!(shown.iter().map(|peer| peer.peer).collect::<Vec<_>>(), [NodeId(2), NodeId(3)]);
-    assert!(shown.iter().all(|peer| peer.reach == ConnectionState::Untried && !peer.calls));
+    let status = a.tcp.peers();
+    assert_eq!(status.iter().map(|peer| peer.peer).collect::<Vec<_>>(), [NodeId(2), NodeId(3)]);
+    assert!(status.iter().all(|peer| peer.reach == ConnectionState::Untried && !peer.calls));
     a.until(&TransportEvent::Unreachable(NodeId(3))).await;
     assert_eq!(
         (a.tcp.peers()[1].reach, &*a.tcp.peers()[1].address),
-        (ConnectionState::Closed, &*gone.to_string())
+        (ConnectionState::Closed, &*dead_at.to_string())
     );
     // A peer with another engine is refused. The status shows the refusal until a matching peer connects.
     let b_at = b.local_addr();
@@ -277,6 +277,6 @@ async fn status_shows_state_of_every_connection() {
     let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], config());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     b.until(&TransportEvent::Connected(NodeId(1))).await;
-    let shown = &a.tcp.peers()[0];
-    assert_eq!((shown.reach, shown.calls, &shown.refusal), (ConnectionState::Open, true, &None));
+    let status = &a.tcp.peers()[0];
+    assert_eq!((status.reach, status.calls, &status.refusal), (ConnectionState::Open, true, &None));
 }

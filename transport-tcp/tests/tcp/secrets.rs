@@ -36,9 +36,9 @@ async fn refuse_each_other(mut members: [Member; 2], text: &str) {
         assert_eq!(shown.kind, PeerRefusalKind::Secret);
     }
     for member in &mut members {
-        for arrival in member.events_within(QUIET_PERIOD).await {
-            let expected = matches!(arrival, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
-            assert!(expected, "{arrival:?} came after the refusal");
+        for event in member.events_within(QUIET_PERIOD).await {
+            let expected = matches!(event, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
+            assert!(expected, "{event:?} came after the refusal");
         }
     }
 }
@@ -69,10 +69,10 @@ async fn utf_16_secret_file_matches_old_and_new_versions() {
     let saved = [&[0xff, 0xfe][..], &in_utf_16].concat();
     let file = std::env::temp_dir().join(format!("quorate-secret-in-utf-16-{}", std::process::id()));
     std::fs::write(&file, &saved).unwrap();
-    let ours = Secret::from_file(&file).unwrap();
+    let from_file = Secret::from_file(&file).unwrap();
     std::fs::remove_file(&file).unwrap();
-    for theirs in [secret(SAME), Secret::new(&saved).unwrap()] {
-        let [mut a, mut b] = pair([Some(ours.clone()), Some(theirs)]).await;
+    for peer_secret in [secret(SAME), Secret::new(&saved).unwrap()] {
+        let [mut a, mut b] = pair([Some(from_file.clone()), Some(peer_secret)]).await;
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         b.until(&TransportEvent::Connected(NodeId(1))).await;
         a.exchange_frames(&mut b).await;
@@ -90,17 +90,18 @@ fn hello_with_secret(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
 
 #[tokio::test]
 async fn guessed_proof_is_refused_and_nonce_is_fresh() {
-    let (_held, dead_address) = dead_address();
+    let (_reserved_port, dead_address) = dead_address();
     let tcp = listen().await.with_peers(1, [(2, dead_address)]).with_config(config());
     let mut a = Member::attach(tcp.with_secret(secret(SAME)), &identity(1));
     let me = identity(2);
     let mut nonces = Vec::new();
     for _ in 0..2 {
         // The peer sends the same hello each time, and guesses the proof.
-        let mut raw_peer = RawPeer::call(a.tcp.local_addr(), &hello_with_secret(&me, [7; 32])).await;
-        let answer = raw_peer.read_frame().await.unwrap();
-        assert_eq!(answer.kind, HELLO);
-        nonces.push(answer.head[answer.head.len() - 32..].to_vec());
+        let mut raw_peer =
+            RawPeer::dial_with_hello(a.tcp.local_addr(), &hello_with_secret(&me, [7; 32])).await;
+        let response = raw_peer.read_frame().await.unwrap();
+        assert_eq!(response.kind, HELLO);
+        nonces.push(response.head[response.head.len() - 32..].to_vec());
         raw_peer.write(&RawFrame { kind: PROOF, sequence: 1, ..RawFrame::hello(&[9; 32]) }.bytes()).await;
         let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!(
@@ -119,7 +120,8 @@ async fn unauthenticated_connection_does_not_displace_peer() {
     let [mut a, mut b] = pair([SAME, SAME].map(|text| Some(secret(text)))).await;
     a.exchange_frames(&mut b).await;
     // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor its incarnation.
-    let mut rogue = RawPeer::call(a.tcp.local_addr(), &hello_with_secret(&identity(2), [7; 32])).await;
+    let mut rogue =
+        RawPeer::dial_with_hello(a.tcp.local_addr(), &hello_with_secret(&identity(2), [7; 32])).await;
     assert_eq!(rogue.read_frame().await.unwrap().kind, HELLO);
     b.send(1, consensus_api::Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));

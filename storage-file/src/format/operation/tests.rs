@@ -37,10 +37,10 @@ fn operations(entries: &[Entry]) -> usize {
         let (DecodedOp::Put(entries), taken) = operation::decode(&bytes[at..], SEED).unwrap() else {
             panic!()
         };
-        let printed = (entries.first().index, entries.last(), entries.record_bytes());
+        let summary = (entries.first().index, entries.last(), entries.record_bytes());
         let read: Vec<Entry> = entries.each(Bytes::copy_from_slice).map(Result::unwrap).collect();
         let record_bytes = read.iter().map(Entry::record_len).sum();
-        assert_eq!(printed, (read[0].index, read[read.len() - 1].index, record_bytes));
+        assert_eq!(summary, (read[0].index, read[read.len() - 1].index, record_bytes));
         found.extend(read);
         at += taken;
     }
@@ -50,10 +50,13 @@ fn operations(entries: &[Entry]) -> usize {
 
 #[test]
 fn consecutive_entries_share_operation_up_to_extent_size() {
-    let of =
+    let operation_count =
         |count: u64, bytes: usize| operations(&(1..=count).map(|at| entry(at, bytes)).collect::<Vec<_>>());
-    assert_eq!((of(1, 0), of(2, 0), of(300, 7), of(50, 256)), (1, 1, 1, 1));
-    assert_eq!((of(256, 260), of(3, 9000), of(2, 70_000)), (5, 3, 2));
+    assert_eq!(
+        (operation_count(1, 0), operation_count(2, 0), operation_count(300, 7), operation_count(50, 256)),
+        (1, 1, 1, 1)
+    );
+    assert_eq!((operation_count(256, 260), operation_count(3, 9000), operation_count(2, 70_000)), (5, 3, 2));
 }
 
 #[test]
@@ -76,20 +79,21 @@ fn entry_outside_run_limits_gets_own_operation() {
     assert_eq!(differs(|entry| entry.time = LogTime(1)), 2);
     assert_eq!(differs(|entry| entry.time = LogTime(99_999)), 3);
     let hole = [entry(1, 20), entry(3, 20)];
-    let again = [entry(2, 20), entry(2, 20)];
+    let repeated = [entry(2, 20), entry(2, 20)];
     let last = [entry(u64::MAX - 2, 20), entry(u64::MAX - 1, 20), entry(u64::MAX - 1, 20)];
-    assert_eq!((operations(&hole), operations(&again), operations(&last)), (2, 2, 2));
+    assert_eq!((operations(&hole), operations(&repeated), operations(&last)), (2, 2, 2));
 }
 
 /// See "Entries" in `docs/wire-format.md`.
 #[test]
 fn entry_encoding_matches_wire_format() {
     let entries = [entry(1, 300), entry(2, 0), entry(3, 20)];
-    let (mut sent, mut kept) = (Vec::new(), Vec::new());
-    let extra_entries = run::encode(&entries[0], &mut entries[1..].iter().peekable(), usize::MAX, &mut sent);
+    let (mut on_wire, mut on_disk) = (Vec::new(), Vec::new());
+    let extra_entries =
+        run::encode(&entries[0], &mut entries[1..].iter().peekable(), usize::MAX, &mut on_wire);
     let ops = entries.map(Op::Put);
-    assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut kept), usize::from(extra_entries));
-    assert_eq!(&kept[operation::HEADER_BYTES..][..sent.len()], sent);
+    assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut on_disk), usize::from(extra_entries));
+    assert_eq!(&on_disk[operation::HEADER_BYTES..][..on_wire.len()], on_wire);
 }
 
 /// A sector that was not written still holds old data, possibly an entry with a valid checksum of its own.

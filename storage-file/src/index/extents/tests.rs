@@ -40,7 +40,7 @@ fn index_has_at_most_one_extent_per_4_kib() {
         [(50_000, 112, 1), (50_000, 112, 1000), (20_000, 360, 16), (5_000, 2_064, 1), (2_000, 4_000, 3)]
     {
         let (extent_count, log_bytes) = extent_count(entries, bytes, batch);
-        assert!(extent_count as u64 <= log_bytes / 4096 + 1, "{extent_count} points for {log_bytes} bytes");
+        assert!(extent_count as u64 <= log_bytes / 4096 + 1, "{extent_count} extents for {log_bytes} bytes");
         assert!(extent_count > 1);
     }
 }

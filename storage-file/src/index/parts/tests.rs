@@ -58,13 +58,13 @@ fn ops(prng: &mut Prng, last: &mut u64) -> Vec<Op> {
 }
 
 /// Test writer that appends batches to an in-memory segment.
-struct Written {
+struct TestWriter {
     segment: Arc<Segment>,
     end: u64,
     seq: u64,
 }
 
-impl Written {
+impl TestWriter {
     fn new(seq: u64) -> Self {
         Self { segment: segment(seq), end: 4096, seq: 0 }
     }
@@ -85,14 +85,14 @@ impl Written {
 }
 
 /// Writes and indexes each operation as a separate batch.
-fn put_one_by_one(ops: &[Op], written: &mut Written, extents: &mut Extents) {
+fn put_one_by_one(ops: &[Op], writer: &mut TestWriter, extents: &mut Extents) {
     for op in ops {
-        let offset = written.write(std::slice::from_ref(op), 0);
+        let offset = writer.write(std::slice::from_ref(op), 0);
         if let Op::Put(entry) = op {
             let (index, record_bytes) = (entry.index, entry.record_len() as u32);
-            let bytes = (written.end - offset) as u32;
+            let bytes = (writer.end - offset) as u32;
             let span = Span { first: index, last: index, offset, bytes, record_bytes };
-            extents.put(&span, &written.segment);
+            extents.put(&span, &writer.segment);
         } else {
             extents.replay(op);
         }
@@ -101,36 +101,37 @@ fn put_one_by_one(ops: &[Op], written: &mut Written, extents: &mut Extents) {
 
 fn read_all(extents: &Extents) -> Vec<Entry> {
     let found = extents.find(&(Index::ZERO..Index(u64::MAX)), u64::MAX);
-    let folder = SimulatedDisk::new(1).folder("/log");
-    found.iter().flat_map(|extent| reader::read_extent(&*folder, extent).unwrap()).collect()
+    let directory = SimulatedDisk::new(1).folder("/log");
+    found.iter().flat_map(|extent| reader::read_extent(&*directory, extent).unwrap()).collect()
 }
 
 #[test]
 fn merged_parts_match_single_operations() {
     for seed in 0..40 {
-        let (mut prng, mut last) = (Prng(seed), start(seed));
-        let (mut written, mut apart) = (Written::new(1), Written::new(1));
+        let (mut prng, mut last) = (Prng(seed), initial_last_index(seed));
+        let (mut writer, mut one_by_one_writer) = (TestWriter::new(1), TestWriter::new(1));
         let (mut one_by_one, mut in_parts) = (LogSummary::default(), LogSummary::default());
         let (mut extents_one_by_one, mut extents) = (Extents::default(), Extents::default());
         let mut model: BTreeMap<Index, Entry> = BTreeMap::new();
         for number in 0..40 {
             if prng.below(12) == 0 {
-                (written, apart) = (Written::new(2 + number), Written::new(2 + number));
+                (writer, one_by_one_writer) = (TestWriter::new(2 + number), TestWriter::new(2 + number));
             }
             let ops = ops(&mut prng, &mut last);
-            let body_at = written.write(&ops, 8 * prng.below(70) as usize);
-            put_one_by_one(&ops, &mut apart, &mut extents_one_by_one);
+            let body_at = writer.write(&ops, 8 * prng.below(70) as usize);
+            put_one_by_one(&ops, &mut one_by_one_writer, &mut extents_one_by_one);
             let (mut parts, mut body, mut bytes, mut rest) =
                 (Vec::new(), Body::default(), Vec::new(), &ops[..]);
             while !rest.is_empty() {
                 let at = bytes.len();
-                let (together, following) = rest.split_at(body.push(rest, written.segment.seed, &mut bytes));
-                push(&mut parts, 0, together, at as u64, bytes.len() - at);
+                let (encoded_ops, following) =
+                    rest.split_at(body.push(rest, writer.segment.seed, &mut bytes));
+                push(&mut parts, 0, encoded_ops, at as u64, bytes.len() - at);
                 rest = following;
             }
             for part in &parts {
                 part.replay(&mut in_parts);
-                extents.apply_part(part, body_at, &written.segment);
+                extents.apply_part(part, body_at, &writer.segment);
             }
             for op in &ops {
                 match op {
@@ -148,7 +149,11 @@ fn merged_parts_match_single_operations() {
             assert!(read_all(&extents_one_by_one) == expected, "{seed} {number}");
             assert!(read_all(&extents) == expected, "{seed} {number}");
             let oldest = |extents: &Extents| {
-                extents.before(u64::MAX, Index::ZERO, u64::MAX).iter().map(|it| it.segment.header.seq).min()
+                extents
+                    .in_segments_before(u64::MAX, Index::ZERO, u64::MAX)
+                    .iter()
+                    .map(|it| it.segment.header.seq)
+                    .min()
             };
             assert_eq!(oldest(&extents), oldest(&extents_one_by_one), "{seed} {number}");
         }
@@ -156,6 +161,6 @@ fn merged_parts_match_single_operations() {
 }
 
 /// Returns the initial last index: 0 for most seeds, and close to `u64::MAX` for the others.
-fn start(seed: u64) -> u64 {
+fn initial_last_index(seed: u64) -> u64 {
     if seed.is_multiple_of(5) { u64::MAX - 20_000 } else { 0 }
 }

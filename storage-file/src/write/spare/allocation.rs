@@ -26,19 +26,19 @@ pub(crate) struct Allocation {
 }
 
 /// Preallocates a spare of `bytes` bytes synchronously.
-pub(crate) fn prepare(folder: &dyn Folder, seq: u64, bytes: u64) -> Result<Arc<dyn File>, StorageError> {
-    Allocation::begin(folder, seq, bytes, None)?.fill(folder, || bytes)?.finish(folder)
+pub(crate) fn prepare(directory: &dyn Folder, seq: u64, bytes: u64) -> Result<Arc<dyn File>, StorageError> {
+    Allocation::begin(directory, seq, bytes, None)?.fill(directory, || bytes)?.finish(directory)
 }
 
 /// Opens the spare for the segment `seq` that an earlier process preallocated. Returns `None` unless the file is a spare of `bytes`
 /// bytes.
 pub(crate) fn adopt(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     seq: u64,
     bytes: u64,
 ) -> Result<Option<Arc<dyn File>>, StorageError> {
     let open = || {
-        let file = folder.open(&segment::file_name(seq))?;
+        let file = directory.open(&segment::file_name(seq))?;
         let mut page = segment::page(&[]);
         if file.size()? != bytes {
             return Ok(None);
@@ -46,7 +46,7 @@ pub(crate) fn adopt(
         file.read_at(&mut page, 0)?;
         Ok((page == segment::page(&segment::SPARE_MAGIC)).then_some(file))
     };
-    open().map_err(StorageError::io("cannot read", folder.path().join(segment::file_name(seq))))
+    open().map_err(StorageError::io("cannot read", directory.path().join(segment::file_name(seq))))
 }
 
 fn unfinished_name(seq: u64) -> String {
@@ -55,29 +55,29 @@ fn unfinished_name(seq: u64) -> String {
 
 /// Runs one preallocation step for the segment `seq`. Removes the temporary file after an error.
 fn attempt<T>(
-    folder: &dyn Folder,
+    directory: &dyn Folder,
     seq: u64,
     work: impl FnOnce() -> io::Result<T>,
 ) -> Result<T, StorageError> {
     work().map_err(|error| {
         // Free the space. If the removal fails, the next start retries.
-        drop(folder.remove(&unfinished_name(seq)));
-        StorageError::io("cannot prepare a segment", folder.path().join(segment::file_name(seq)))(error)
+        drop(directory.remove(&unfinished_name(seq)));
+        StorageError::io("cannot prepare a segment", directory.path().join(segment::file_name(seq)))(error)
     })
 }
 
 impl Allocation {
     /// Starts a spare of `bytes` bytes. Reuses a file from `recycled` if possible, because its blocks are already allocated.
     pub(crate) fn begin(
-        folder: &dyn Folder,
+        directory: &dyn Folder,
         seq: u64,
         bytes: u64,
         recycled: Option<&Recycled>,
     ) -> Result<Self, StorageError> {
-        attempt(folder, seq, || {
+        attempt(directory, seq, || {
             let name = unfinished_name(seq);
             let is_recycled = recycled.map_or(Ok(false), |recycled| recycled.take(&name))?;
-            let file = if is_recycled { folder.open(&name)? } else { folder.create(&name)? };
+            let file = if is_recycled { directory.open(&name)? } else { directory.create(&name)? };
             if !mutated("file/spare-not-marked") {
                 file.write_at(&segment::page(&segment::SPARE_MAGIC), 0)?;
             }
@@ -89,12 +89,12 @@ impl Allocation {
     /// Fills the file with zeros up to `wanted_bytes()`, which is queried again after each chunk.
     pub(crate) fn fill(
         mut self,
-        folder: &dyn Folder,
+        directory: &dyn Folder,
         wanted_bytes: impl Fn() -> u64,
     ) -> Result<Self, StorageError> {
         while let missing @ 1.. = wanted_bytes().min(self.bytes).saturating_sub(self.filled) {
             let chunk = missing.min(CHUNK_BYTES_MAX);
-            attempt(folder, self.seq, || {
+            attempt(directory, self.seq, || {
                 self.file.fill_at(&ZEROS[..chunk as usize], self.filled)?;
                 self.file.sync()
             })?;
@@ -108,8 +108,8 @@ impl Allocation {
     }
 
     /// Writes `bytes` at the start of the file, and syncs.
-    pub(crate) fn write(&self, folder: &dyn Folder, bytes: &[u8]) -> Result<(), StorageError> {
-        attempt(folder, self.seq, || {
+    pub(crate) fn write(&self, directory: &dyn Folder, bytes: &[u8]) -> Result<(), StorageError> {
+        attempt(directory, self.seq, || {
             self.file.write_at(bytes, 0)?;
             self.file.sync()
         })
@@ -120,13 +120,13 @@ impl Allocation {
     }
 
     /// Syncs the file and durably renames it to its segment name.
-    pub(crate) fn finish(self, folder: &dyn Folder) -> Result<Arc<dyn File>, StorageError> {
-        attempt(folder, self.seq, || {
+    pub(crate) fn finish(self, directory: &dyn Folder) -> Result<Arc<dyn File>, StorageError> {
+        attempt(directory, self.seq, || {
             // The content must be durable before the rename, because recovery tells a segment from a spare by the content.
             self.file.sync()?;
-            folder.rename(&unfinished_name(self.seq), &segment::file_name(self.seq))?;
+            directory.rename(&unfinished_name(self.seq), &segment::file_name(self.seq))?;
             if !mutated("file/segment-name-not-synced") {
-                folder.sync()?;
+                directory.sync()?;
             }
             Ok(self.file)
         })

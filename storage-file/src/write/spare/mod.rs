@@ -28,7 +28,7 @@ pub(crate) struct Spare {
 
 /// State and jobs of the thread that preallocates spares.
 struct Preallocator {
-    folder: Arc<dyn Folder>,
+    directory: Arc<dyn Folder>,
     segment_bytes: u64,
     shared: Arc<Shared>,
     recycled: Arc<Recycled>,
@@ -42,7 +42,7 @@ struct State {
     /// True from the request until the spare is ready or has failed.
     is_preparing: bool,
     /// A partly filled spare that no job is working on.
-    begun: Option<Allocation>,
+    partial: Option<Allocation>,
     ready: Option<Result<Arc<dyn File>, StorageError>>,
     /// True if there was no disk space for the last spare.
     is_full: bool,
@@ -58,7 +58,7 @@ impl State {
 
 impl Spare {
     pub(crate) fn new(
-        folder: Arc<dyn Folder>,
+        directory: Arc<dyn Folder>,
         segment_bytes: u64,
         io_thread: IoThread,
         shared: Arc<Shared>,
@@ -66,7 +66,7 @@ impl Spare {
         ready: Option<Arc<dyn File>>,
     ) -> Self {
         let preallocator = Preallocator {
-            folder,
+            directory,
             segment_bytes,
             shared,
             recycled,
@@ -100,7 +100,7 @@ impl Spare {
         let wanted_bytes = round_up_to_chunk(wanted_bytes);
         if self.preallocator.wanted_bytes.load(Ordering::Relaxed) < wanted_bytes {
             self.preallocator.wanted_bytes.fetch_max(wanted_bytes, Ordering::Relaxed);
-            self.post(Preallocator::continue_begun);
+            self.post(Preallocator::continue_partial);
         }
     }
 
@@ -153,26 +153,31 @@ impl Preallocator {
     }
 
     fn begin(&self, seq: u64) {
-        self.work(Allocation::begin(&*self.folder, seq, self.segment_bytes, Some(&self.recycled)));
+        self.fill_and_publish(Allocation::begin(
+            &*self.directory,
+            seq,
+            self.segment_bytes,
+            Some(&self.recycled),
+        ));
     }
 
-    fn continue_begun(&self) {
-        let begun = lock(&self.state).begun.take();
-        if let Some(allocation) = begun {
-            self.work(Ok(allocation));
+    fn continue_partial(&self) {
+        let partial = lock(&self.state).partial.take();
+        if let Some(allocation) = partial {
+            self.fill_and_publish(Ok(allocation));
         }
     }
 
     /// Fills the spare up to `wanted_bytes`. Publishes the result if the spare is complete or has failed.
-    fn work(&self, begun: Result<Allocation, StorageError>) {
+    fn fill_and_publish(&self, partial: Result<Allocation, StorageError>) {
         let wanted = || self.wanted_bytes.load(Ordering::Relaxed);
-        let filled = begun.and_then(|allocation| allocation.fill(&*self.folder, wanted));
+        let filled = partial.and_then(|allocation| allocation.fill(&*self.directory, wanted));
         let finished = match filled {
             Ok(allocation) if !allocation.is_filled() => {
-                lock(&self.state).begun = Some(allocation);
+                lock(&self.state).partial = Some(allocation);
                 return;
             }
-            filled => filled.and_then(|allocation| allocation.finish(&*self.folder)),
+            filled => filled.and_then(|allocation| allocation.finish(&*self.directory)),
         };
         self.wanted_bytes.store(u64::MAX, Ordering::Relaxed);
         let mut state = lock(&self.state);

@@ -6,7 +6,7 @@ use consensus_api::{
     SnapshotMark, WriteSeq,
 };
 
-use super::{Encoded, WriteGroup};
+use super::{EncodedBatch, WriteGroup};
 use crate::format::batch::{self, BatchHeader, BatchPosition, Section};
 use crate::format::operation::Seed;
 
@@ -81,7 +81,7 @@ fn write_group_tracks_written_batches_and_is_reusable() {
         for (number, batch) in (0..).zip(&batches()) {
             group.push(WriteSeq(number), None, batch, Seed::of(round));
         }
-        let are_empty: Vec<_> = group.batches().iter().map(Encoded::is_empty).collect();
+        let are_empty: Vec<_> = group.batches().iter().map(EncodedBatch::is_empty).collect();
         assert_eq!(are_empty, [false, true, false, false]);
         group.set_written(2);
         assert_eq!((group.written(), group.is_done()), (2, false));

@@ -27,7 +27,7 @@ pub(super) struct Cleaning {
     /// Oldest needed segment at the time of the last plan, if the disk was full then.
     planned_when_full: Option<u64>,
     /// Segments before this number are to be freed.
-    before: u64,
+    free_before: u64,
     /// Logs whose entries in those segments still have to be copied, each with the last index copied so far.
     logs: Vec<(LogId, Index)>,
     /// True if the write group holds copied entries.
@@ -56,16 +56,21 @@ impl Writer {
             return Ok(false);
         }
         self.group.clear();
-        let mut left = STEP_BYTES_MAX.min(self.segment_bytes / STEP_DIVISOR);
-        while left > 0
+        let mut bytes_left = STEP_BYTES_MAX.min(self.segment_bytes / STEP_DIVISOR);
+        while bytes_left > 0
             && let Some((id, mut copied)) = self.cleaning.logs.pop()
         {
-            let old =
-                self.shared.logs().get(id).map(|log| log.extents.before(self.cleaning.before, copied, left));
+            let old = self
+                .shared
+                .logs()
+                .get(id)
+                .map(|log| log.extents.in_segments_before(self.cleaning.free_before, copied, bytes_left));
             let mut batch = Batch::new();
             for extent in old.unwrap_or_default() {
-                (left, copied) = (left.saturating_sub(extent.bytes.into()), extent.last);
-                read_extent(&*self.folder, &extent)?.into_iter().for_each(|entry| batch.push(Op::Put(entry)));
+                (bytes_left, copied) = (bytes_left.saturating_sub(extent.bytes.into()), extent.last);
+                read_extent(&*self.directory, &extent)?
+                    .into_iter()
+                    .for_each(|entry| batch.push(Op::Put(entry)));
             }
             if !batch.is_empty() {
                 let mut log_op = id.selection();
@@ -74,7 +79,7 @@ impl Writer {
                 }
                 self.group.push(self.last_written, log_op, &batch, self.segment.seed);
             }
-            if left == 0 {
+            if bytes_left == 0 {
                 self.cleaning.logs.push((id, copied));
             }
         }
@@ -89,8 +94,8 @@ impl Writer {
         }
         self.has_compacted = true;
         // A segment that copies have started must not trigger more copies, or copying might never end.
-        let has_begun_one = !std::mem::replace(&mut self.cleaning.is_planned, true);
-        self.cleaning.segments_of_copies += u64::from(has_begun_one);
+        let has_started_segment = !std::mem::replace(&mut self.cleaning.is_planned, true);
+        self.cleaning.segments_of_copies += u64::from(has_started_segment);
         if mutated("file/copy-waits-for-space") {
             return;
         }
@@ -107,17 +112,18 @@ impl Writer {
     fn plan_cleaning(&mut self, is_full: bool) {
         let (oldest, newest) = (self.oldest_needed(), self.segment.header.seq);
         let (count, segments_max) = (newest + 1 - oldest, self.shared_segments_max);
-        let before = if is_full { newest.min(oldest + 1) } else { (newest + 1).saturating_sub(segments_max) };
+        let free_before =
+            if is_full { newest.min(oldest + 1) } else { (newest + 1).saturating_sub(segments_max) };
         let logs = self.shared.logs();
         self.cleaning.logs.clear();
-        if before <= oldest || !logs.is_shared() {
+        if free_before <= oldest || !logs.is_shared() {
             self.cleaning.segments_of_copies = 0;
             return;
         }
         let (mut groups, mut live_bytes, mut old_bytes) = (0, 0, 0);
         let mut old = Vec::new();
         for (id, log) in logs.iter() {
-            let bytes = log.extents.bytes_before(before);
+            let bytes = log.extents.bytes_before(free_before);
             (groups, live_bytes, old_bytes) =
                 (groups + 1, live_bytes + log.extents.bytes(), old_bytes + bytes);
             old.extend((bytes > 0).then_some((id, log.extents.bytes())));
@@ -138,7 +144,7 @@ impl Writer {
         };
         let copied = old.iter().filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
         self.cleaning.logs.extend(copied.map(|(id, _)| (*id, Index::ZERO)));
-        self.cleaning.before = before;
+        self.cleaning.free_before = free_before;
         let overdue = old.iter().filter(|(_, bytes)| *bytes > small_bytes);
         let overdue: Vec<_> = overdue.map(|(id, _)| id.group).collect();
         if copies_all || overdue.is_empty() {

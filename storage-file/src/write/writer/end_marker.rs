@@ -24,14 +24,15 @@ impl Writer {
     /// sector must not destroy both. Skipped if hard state and compactions need the space.
     pub(super) fn fill_sector(&mut self) {
         let filled = (self.end + EMPTY_BATCH_BYTES).next_multiple_of(SECTOR_BYTES);
-        let is_open = !self.run.is_empty() && !self.end.is_multiple_of(SECTOR_BYTES);
-        if is_open
-            && self.run.end == self.group.bytes().len()
+        let ends_mid_sector = !self.staged_bytes.is_empty() && !self.end.is_multiple_of(SECTOR_BYTES);
+        if ends_mid_sector
+            && self.staged_bytes.end == self.group.bytes().len()
             && self.fits(filled - self.end + self.reserved_bytes() / 4)
         {
             let position = self.position(false);
-            let checksum = self.group.fill((filled - self.end - EMPTY_BATCH_BYTES) as usize, &position);
-            self.run.end = self.group.bytes().len();
+            let checksum =
+                self.group.push_padding_batch((filled - self.end - EMPTY_BATCH_BYTES) as usize, &position);
+            self.staged_bytes.end = self.group.bytes().len();
             self.advance(filled - self.end, checksum);
         }
     }
@@ -45,19 +46,19 @@ impl Writer {
     ///
     /// The 2 batches of the marker are in different blocks, so that damage to the end of the log leaves one of them. On a full disk the
     /// marker may be omitted.
-    pub(crate) fn mark(&mut self, mark: EndMarker) -> Result<(), StorageError> {
+    pub(crate) fn write_end_marker(&mut self, marker: EndMarker) -> Result<(), StorageError> {
         self.unmarked_since = None;
         if !self.retry_pending_write()? {
             return Ok(());
         }
-        let (apart_bytes, block_bytes) = match mark {
+        let (distance_bytes, block_bytes) = match marker {
             EndMarker::Idle => (EMPTY_BATCH_BYTES, SECTOR_BYTES),
             EndMarker::Closed => (PAGE_BYTES, PAGE_BYTES),
         };
-        if self.ensure_space(apart_bytes + block_bytes + EMPTY_BATCH_BYTES)? {
-            let second = (self.end + apart_bytes).next_multiple_of(block_bytes);
-            self.encode(&[], (second - self.end - EMPTY_BATCH_BYTES) as usize, false);
-            self.encode(&[], 0, mark == EndMarker::Closed);
+        if self.ensure_space(distance_bytes + block_bytes + EMPTY_BATCH_BYTES)? {
+            let second = (self.end + distance_bytes).next_multiple_of(block_bytes);
+            self.stage_internal_batch(&[], (second - self.end - EMPTY_BATCH_BYTES) as usize, false);
+            self.stage_internal_batch(&[], 0, marker == EndMarker::Closed);
         }
         self.flush().map(drop)
     }

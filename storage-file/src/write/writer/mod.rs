@@ -24,12 +24,12 @@ use crate::io_thread::IoThread;
 use crate::shared::Shared;
 use crate::write::recycled::Recycled;
 use crate::write::spare::Spare;
-use crate::write::write_group::{Encoded, WriteGroup};
+use crate::write::write_group::{EncodedBatch, WriteGroup};
 use cleaning::Cleaning;
 pub(crate) use end_marker::EndMarker;
 use rotation::Seal;
 pub(crate) use rotation::create_first;
-pub(crate) use start::{Found, Resources};
+pub(crate) use start::{RecoveredSegments, Resources};
 
 /// Bytes reserved at the end of a segment for one empty batch, which records an extension of the segment.
 const EMPTY_BATCH_BYTES: u64 = batch::HEADER_BYTES as u64;
@@ -43,17 +43,18 @@ const GRADUAL_FILL_BYTES_MIN: u64 = 16 << 20;
 /// reports the condition.
 const NEARLY_FULL_DIVISOR: u64 = 4;
 
-/// Interval for renewing the copy guard (`PLACE`). After a kill, a restored copy of the directory that is younger than this interval may
-/// go undetected.
+/// Interval for renewing the copy guard: the file `PLACE`, which detects a restored copy of the directory. After a kill, a copy that is
+/// younger than this interval may go undetected.
 const COPY_GUARD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Appends batches to the current segment, and rotates, extends and removes segments.
 pub(crate) struct Writer {
-    folder: Arc<dyn Folder>,
+    directory: Arc<dyn Folder>,
     store: StoreId,
     shared: Arc<Shared>,
     background: IoThread,
     recycled: Arc<Recycled>,
+    /// The next segment file, which is preallocated in the background.
     spare: Spare,
     /// End of the startup phase, during which the spare is filled only at the log's write rate. Zero-filling would delay the syncs of
     /// startup and the first election.
@@ -69,20 +70,20 @@ pub(crate) struct Writer {
     file: Arc<dyn File>,
     /// Durable length of the current segment's file in bytes. Nothing is written beyond this length.
     capacity: u64,
-    /// True if the current segment holds only its checkpoint batch.
+    /// True if the current segment holds only its checkpoint: the first batch, which repeats all state except entries.
     is_fresh: bool,
     /// Offset of the next batch in the current segment.
     end: u64,
     /// Batches of the current group commit.
     group: WriteGroup,
     /// Range of `group`'s bytes that is staged (has a position) but not yet written. In the segment, the range ends at `end`.
-    run: Range<usize>,
-    /// Unwritten bytes that the writer generated itself, such as checkpoints and end markers. They precede `run` in the segment.
+    staged_bytes: Range<usize>,
+    /// Unwritten bytes that the writer generated itself, such as checkpoints and end markers. They precede `staged_bytes` in the segment.
     buffer: Vec<u8>,
     /// Body offset and segment of each staged batch of `group` that has operations.
-    placed: Vec<(u64, Arc<Segment>)>,
+    staged_positions: Vec<(u64, Arc<Segment>)>,
     /// Number of batches of `group` that have a position, or 0 if no write is in progress.
-    staged: usize,
+    staged_count: usize,
     /// True if writing staged batches failed on a full disk: some file systems need new space even to overwrite. The write is retried
     /// before any other write.
     write_lacked_space: bool,
@@ -98,9 +99,9 @@ pub(crate) struct Writer {
     /// Oldest segment that new batch headers record as needed.
     oldest_recorded: u64,
     /// Segments before this number can be removed after the next sync, which makes the header that records the number durable.
-    removable: Option<u64>,
-    /// Seal to write to the previous segment after the next sync.
-    unsealed: Option<Seal>,
+    removable_before: Option<u64>,
+    /// Marker to write at the end of the previous segment after the next sync. It lets recovery detect a missing next segment.
+    pending_seal: Option<Seal>,
     copy_guard_renewed_at: Instant,
 }
 
@@ -114,21 +115,21 @@ impl Writer {
     /// in the group. Returns the highest durable sequence number if it has advanced.
     pub(crate) fn write(&mut self) -> Result<Option<WriteSeq>, StorageError> {
         let first = self.group.written();
-        if self.staged == 0 {
-            self.placed.clear();
-            self.staged = first;
+        if self.staged_count == 0 {
+            self.staged_positions.clear();
+            self.staged_count = first;
             self.stage_group()?;
         }
         if !self.flush()? {
             return Ok(None);
         }
-        let end = std::mem::take(&mut self.staged);
+        let end = std::mem::take(&mut self.staged_count);
         self.group.set_written(end);
         let last = self.group.batches()[first..end].last().map(|batch| batch.seq);
         // Batches without operations need no sync.
-        let durable = if self.placed.is_empty() || self.sync()? { last } else { None };
+        let durable = if self.staged_positions.is_empty() || self.sync()? { last } else { None };
         self.last_written = last.unwrap_or(self.last_written);
-        self.index(first..end);
+        self.index_batches(first..end);
         self.end_copying();
         self.spare.fill(self.spare_target_bytes());
         self.shared.set_nearly_full(self.capacity - self.end < self.segment_bytes / NEARLY_FULL_DIVISOR);
@@ -138,11 +139,11 @@ impl Writer {
 
     /// Assigns positions to the batches of the write group until the disk is full.
     fn stage_group(&mut self) -> Result<(), StorageError> {
-        while let Some(batch) = self.group.batches().get(self.staged).copied() {
-            if !batch.is_empty() && !self.stage(self.staged, &batch)? {
+        while let Some(batch) = self.group.batches().get(self.staged_count).copied() {
+            if !batch.is_empty() && !self.stage(self.staged_count, &batch)? {
                 break;
             }
-            self.staged += 1;
+            self.staged_count += 1;
         }
         if !self.write_lacked_space {
             self.fill_sector();
@@ -151,15 +152,15 @@ impl Writer {
     }
 
     /// Makes the written batches visible to readers.
-    fn index(&mut self, written: Range<usize>) {
+    fn index_batches(&mut self, written: Range<usize>) {
         let (mut logs, mut has_freed) = (self.shared.logs(), false);
         let batches = self.group.batches()[written].iter().filter(|batch| !batch.is_empty());
-        for (batch, (body_at, segment)) in batches.zip(self.placed.drain(..)) {
+        for (batch, (body_at, segment)) in batches.zip(self.staged_positions.drain(..)) {
             let parts = self.group.parts(batch);
-            logs.index(parts, body_at, &segment);
-            let frees =
+            logs.apply_to_index(parts, body_at, &segment);
+            let frees_entries =
                 |part| matches!(part, &(Part::Other(Op::Compact { .. }) | Part::Log(LogOp::Remove { .. })));
-            has_freed |= parts.iter().any(frees);
+            has_freed |= parts.iter().any(frees_entries);
         }
         drop(logs);
         if has_freed {
@@ -169,23 +170,23 @@ impl Writer {
     }
 
     /// Assigns a position to the batch `number` of the write group. Returns `false` if the disk is full.
-    fn stage(&mut self, number: usize, batch: &Encoded) -> Result<bool, StorageError> {
+    fn stage(&mut self, number: usize, batch: &EncodedBatch) -> Result<bool, StorageError> {
         let bytes = (batch.end - batch.start) as u64;
         let holds_entries = self.group.parts(batch).iter().any(Part::has_entries);
-        let kept = if holds_entries { self.reserved_bytes() } else { 0 };
-        if !self.ensure_space(bytes + kept)? {
+        let reserved = if holds_entries { self.reserved_bytes() } else { 0 };
+        if !self.ensure_space(bytes + reserved)? {
             return Ok(false);
         }
-        self.shared.logs().summarize(self.group.parts(batch));
+        self.shared.logs().apply_to_summaries(self.group.parts(batch));
         self.is_fresh = false;
         let position = self.position(false);
         let checksum = self.group.write_header(number, &position);
-        if self.run.is_empty() {
-            self.run = batch.start..batch.start;
+        if self.staged_bytes.is_empty() {
+            self.staged_bytes = batch.start..batch.start;
         }
-        assert_eq!(self.run.end, batch.start, "the bytes of one write are contiguous");
-        self.run.end = batch.end;
-        self.placed.push((position.offset + batch::HEADER_BYTES as u64, self.segment.clone()));
+        assert_eq!(self.staged_bytes.end, batch.start, "the bytes of one write are contiguous");
+        self.staged_bytes.end = batch.end;
+        self.staged_positions.push((position.offset + batch::HEADER_BYTES as u64, self.segment.clone()));
         self.advance(bytes, checksum);
         Ok(true)
     }
@@ -245,13 +246,13 @@ impl Writer {
         self.capacity = capacity;
         self.spare.set_segment_lacks_space(false);
         self.request_whole_spare();
-        self.encode(&[], 0, false);
+        self.stage_internal_batch(&[], 0, false);
         Ok(true)
     }
 
     /// Stages a batch that the writer generates itself, such as a checkpoint or an end marker.
-    fn encode(&mut self, sections: &[Section], padding: usize, is_end: bool) {
-        assert!(self.run.is_empty(), "the writer's own batches must precede the staged batches");
+    fn stage_internal_batch(&mut self, sections: &[Section], padding: usize, is_end: bool) {
+        assert!(self.staged_bytes.is_empty(), "the writer's own batches must precede the staged batches");
         let before = self.buffer.len();
         let checksum = batch::encode(sections, padding, &self.position(is_end), &mut self.buffer);
         self.advance((self.buffer.len() - before) as u64, checksum);
@@ -283,20 +284,21 @@ impl Writer {
     /// Writes all staged batches. Returns `false` if the disk is full; the caller must then retry before writing anything else. The retry
     /// is safe, because it writes the same bytes to the same offset.
     fn flush(&mut self) -> Result<bool, StorageError> {
-        let offset = self.end - (self.buffer.len() + self.run.len()) as u64;
-        let ends = (self.buffer.len(), self.run.end);
+        let offset = self.end - (self.buffer.len() + self.staged_bytes.len()) as u64;
+        let (buffer_len, staged_end) = (self.buffer.len(), self.staged_bytes.end);
         self.fill_page(offset);
         let written = self.write_buffers(offset);
         if written.as_ref().is_err_and(is_full) {
-            self.buffer.truncate(ends.0);
-            self.run.end = ends.1;
+            // Remove the padding, because the retry computes its offset from these lengths.
+            self.buffer.truncate(buffer_len);
+            self.staged_bytes.end = staged_end;
             self.write_lacked_space = true;
             self.spare.set_segment_lacks_space(true);
             return Ok(false);
         }
         written.map_err(StorageError::io("cannot write to", &self.segment.path))?;
         self.buffer.clear();
-        self.run = 0..0;
+        self.staged_bytes = 0..0;
         if std::mem::take(&mut self.write_lacked_space) {
             self.spare.set_segment_lacks_space(false);
         }
@@ -304,8 +306,8 @@ impl Writer {
     }
 
     fn write_buffers(&self, mut offset: u64) -> io::Result<()> {
-        let run = &self.group.bytes()[self.run.clone()];
-        for chunk in [&self.buffer[..], run].into_iter().filter(|chunk| !chunk.is_empty()) {
+        let staged_bytes = &self.group.bytes()[self.staged_bytes.clone()];
+        for chunk in [&self.buffer[..], staged_bytes].into_iter().filter(|chunk| !chunk.is_empty()) {
             self.file.write_at(chunk, offset)?;
             offset += chunk.len() as u64;
         }
@@ -323,11 +325,11 @@ impl Writer {
         let filled = self.end.next_multiple_of(PAGE_BYTES).min(self.capacity);
         if start < self.end && start + PAGE_BYTES <= filled {
             let zeros = (filled - self.end) as usize;
-            if self.run.is_empty() {
+            if self.staged_bytes.is_empty() {
                 self.buffer.resize(self.buffer.len() + zeros, 0);
-            } else if self.run.end == self.group.bytes().len() {
-                self.group.leave_blank(zeros);
-                self.run.end += zeros;
+            } else if self.staged_bytes.end == self.group.bytes().len() {
+                self.group.push_zeros(zeros);
+                self.staged_bytes.end += zeros;
             }
         }
     }
@@ -360,14 +362,14 @@ impl Writer {
 
     /// Closes the log with a durable end marker.
     pub(crate) fn close(&mut self) -> Result<(), StorageError> {
-        self.mark(EndMarker::Closed)?;
+        self.write_end_marker(EndMarker::Closed)?;
         self.sync()?;
         self.renew_copy_guard();
         Ok(())
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    pub(crate) fn directory_path(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Returns whether there was no disk space for the next segment or for the current segment.

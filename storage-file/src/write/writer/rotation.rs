@@ -1,4 +1,4 @@
-//! Segment rotation, sealing, and the removal of old segments.
+//! Segment rotation, sealing (marking the end of a finished segment), and the removal of old segments.
 
 use std::io;
 use std::sync::Arc;
@@ -19,22 +19,22 @@ use crate::write::spare;
 
 /// Creates a [`Segment`] in the preallocated `file`. `header` receives a random salt and the file's length. Nothing is written yet: the
 /// caller must write the returned header page first.
-pub(super) fn begin(
-    folder: &dyn Folder,
+pub(super) fn begin_segment(
+    directory: &dyn Folder,
     file: Arc<dyn File>,
     header: impl FnOnce(u64, u64) -> SegmentHeader,
 ) -> io::Result<(Arc<Segment>, Vec<u8>)> {
-    let header = header(folder.random()? as u64, file.size()?);
+    let header = header(directory.random()? as u64, file.size()?);
     let (page, checksum) = header.encode();
-    let path = folder.path().join(segment::file_name(header.seq));
+    let path = directory.path().join(segment::file_name(header.seq));
     Ok((Arc::new(Segment::new(header, checksum, path, file)), page))
 }
 
 /// Durably creates segment 1 of a new log, which has only a header.
-pub(crate) fn create_first(folder: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
-    let file = spare::prepare(folder, 1, segment::HEADER_BYTES)?;
+pub(crate) fn create_first(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
+    let file = spare::prepare(directory, 1, segment::HEADER_BYTES)?;
     let write = || {
-        let (_, page) = begin(folder, file.clone(), |salt, prepared_bytes| SegmentHeader {
+        let (_, page) = begin_segment(directory, file.clone(), |salt, prepared_bytes| SegmentHeader {
             version: segment::FORMAT_VERSION,
             store,
             seq: 1,
@@ -47,7 +47,7 @@ pub(crate) fn create_first(folder: &dyn Folder, store: StoreId) -> Result<(), St
         file.write_at(&page, 0)?;
         file.sync()
     };
-    write().map_err(StorageError::io("cannot begin", folder.path().join(segment::file_name(1))))
+    write().map_err(StorageError::io("cannot begin", directory.path().join(segment::file_name(1))))
 }
 
 /// A seal to write after the end of a finished segment. The seal lets recovery detect that the next segment is missing.
@@ -75,12 +75,12 @@ impl Seal {
     }
 
     /// Rebuilds the seal of `segment` from the header of the next segment. The previous process may have exited before writing the seal.
-    pub(super) fn again(segment: &Arc<Segment>, next: &SegmentHeader) -> Self {
+    pub(super) fn rebuild(segment: &Arc<Segment>, next: &SegmentHeader) -> Self {
         Self::new(segment, next.prev_end, next.prev_last_batch.saturating_add(1), true)
     }
 
-    fn write(&self, folder: &dyn Folder) -> io::Result<()> {
-        let file = self.segment.file(folder)?;
+    fn write(&self, directory: &dyn Folder) -> io::Result<()> {
+        let file = self.segment.file(directory)?;
         if self.is_truncated {
             file.set_size(self.end)?;
         }
@@ -95,19 +95,20 @@ impl Writer {
     pub(super) fn rotate(&mut self, file: Arc<dyn File>, prev_last_batch: u64) -> Result<(), StorageError> {
         let oldest_needed = self.oldest_needed();
         let seq = self.segment.header.seq + 1;
-        let (segment, page) = begin(&*self.folder, file.clone(), |salt, prepared_bytes| SegmentHeader {
-            version: self.format_version(),
-            store: self.store,
-            seq,
-            salt,
-            prepared_bytes,
-            prev_end: self.end,
-            prev_last_batch,
-            first_batch: self.next_batch,
-            oldest_needed,
-        })
-        .map_err(StorageError::io("cannot begin a segment in", self.folder.path()))?;
-        self.unsealed = Some(Seal::new(&self.segment, self.end, self.next_batch, false));
+        let (segment, page) =
+            begin_segment(&*self.directory, file.clone(), |salt, prepared_bytes| SegmentHeader {
+                version: self.format_version(),
+                store: self.store,
+                seq,
+                salt,
+                prepared_bytes,
+                prev_end: self.end,
+                prev_last_batch,
+                first_batch: self.next_batch,
+                oldest_needed,
+            })
+            .map_err(StorageError::io("cannot begin a segment in", self.directory.path()))?;
+        self.pending_seal = Some(Seal::new(&self.segment, self.end, self.next_batch, false));
         self.prev_checksum = segment.checksum;
         self.capacity = segment.header.prepared_bytes;
         (self.segment, self.file) = (segment, file);
@@ -115,14 +116,14 @@ impl Writer {
         self.end = segment::HEADER_BYTES;
         self.buffer = page;
         self.oldest_recorded = oldest_needed;
-        self.removable = Some(oldest_needed);
+        self.removable_before = Some(oldest_needed);
         let checkpoint = self.shared.logs().checkpoint();
         if !checkpoint.is_empty() {
             let bytes = batch::encoded_len(&checkpoint) as u64;
             if !self.fits(bytes) && !self.extend(bytes)? {
-                return Err(StorageError::Full { path: self.folder.path().to_owned() });
+                return Err(StorageError::Full { path: self.directory.path().to_owned() });
             }
-            self.encode(&checkpoint, 0, false);
+            self.stage_internal_batch(&checkpoint, 0, false);
         }
         self.is_fresh = true;
         self.cleaning.is_planned = false;
@@ -146,10 +147,11 @@ impl Writer {
 
     /// Starts the background work that had to wait for a sync: sealing the previous segment and removing old segments.
     pub(super) fn after_sync(&mut self) {
-        if let Some(seal) = self.unsealed.take() {
-            let (folder, shared) = (self.folder.clone(), self.shared.clone());
+        if let Some(seal) = self.pending_seal.take() {
+            let (directory, shared) = (self.directory.clone(), self.shared.clone());
             self.background.post(move || {
-                match seal.write(&*folder).map_err(StorageError::io("cannot write to", &seal.segment.path)) {
+                match seal.write(&*directory).map_err(StorageError::io("cannot write to", &seal.segment.path))
+                {
                     Err(error @ StorageError::Full { .. }) => {
                         tracing::warn!(%error, "the loss of the log's newest segment might go undetected");
                     }
@@ -158,17 +160,17 @@ impl Writer {
             });
             self.renew_copy_guard();
         }
-        if let Some(oldest_needed) = self.removable.take() {
+        if let Some(oldest_needed) = self.removable_before.take() {
             self.remove_before(oldest_needed);
         }
     }
 
-    /// Replaces `PLACE` in the background, so that all existing copies of the directory are rejected. See [`copy_guard`].
+    /// Replaces the copy guard (the file `PLACE`) in the background, so that all existing copies of the directory are rejected. See [`copy_guard`].
     pub(super) fn renew_copy_guard(&mut self) {
         self.copy_guard_renewed_at = Instant::now();
-        let (folder, store) = (self.folder.clone(), self.store);
+        let (directory, store) = (self.directory.clone(), self.store);
         self.background.post(move || {
-            if let Err(error) = copy_guard::renew(&*folder, store) {
+            if let Err(error) = copy_guard::renew(&*directory, store) {
                 tracing::warn!(%error, "an older copy of the log might go undetected; trying again later");
             }
         });
@@ -178,8 +180,10 @@ impl Writer {
     /// needed.
     pub(super) fn oldest_needed(&self) -> u64 {
         let segments = lock(&self.segments);
-        let oldest =
-            segments.iter().find(|segment| segment.extents.load(Relaxed) > 0).map(|it| it.header.seq);
+        let oldest = segments
+            .iter()
+            .find(|segment| segment.extents.load(Relaxed) > 0)
+            .map(|segment| segment.header.seq);
         oldest.map_or(self.group_began_in, |oldest| oldest.min(self.group_began_in))
     }
 
@@ -196,8 +200,8 @@ impl Writer {
                 return Ok(());
             }
             self.oldest_recorded = self.oldest_recorded.max(needed);
-            self.removable = Some(self.oldest_recorded);
-            self.encode(&[], 0, false);
+            self.removable_before = Some(self.oldest_recorded);
+            self.stage_internal_batch(&[], 0, false);
             if !self.sync()? {
                 return Ok(());
             }
@@ -209,28 +213,28 @@ impl Writer {
     /// Removes the segments before `oldest_needed` in the background, strictly oldest first. A newer segment may hold the truncation or
     /// overwrite that keeps an older segment's entries from reappearing.
     fn remove_before(&self, oldest_needed: u64) {
-        let (folder, segments, recycled) =
-            (self.folder.clone(), self.segments.clone(), self.recycled.clone());
+        let (directory, segments, recycled) =
+            (self.directory.clone(), self.segments.clone(), self.recycled.clone());
         // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
-        let kept_max =
+        let pool_files_max =
             RECYCLED_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
         self.background.post(move || {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {
                 let seq = segment.header.seq;
                 // The segment has no live entries, so no new reader can appear. An existing reader holds a reference to the segment.
-                let is_unread = Arc::strong_count(&segment) == 2;
-                let file = match segment.file(&*folder) {
+                let has_no_reader = Arc::strong_count(&segment) == 2;
+                let file = match segment.file(&*directory) {
                     // An interrupted attempt has already unlinked the file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
                     opened => opened.map(Some),
                 };
                 let removed = file.and_then(|file| {
-                    if let Some(file) = file.clone().filter(|_| !is_unread) {
+                    if let Some(file) = file.clone().filter(|_| !has_no_reader) {
                         segment.keep_open(file);
                     }
                     // Each removal is durable before the next, so that a crash cannot restore an older segment without the newer segment.
-                    recycled.dispose(seq, file.as_deref().filter(|_| is_unread), kept_max)
+                    recycled.dispose(seq, file.as_deref().filter(|_| has_no_reader), pool_files_max)
                 });
                 match removed {
                     Err(error) => {

@@ -12,7 +12,7 @@ use consensus_api::mutation::mutated;
 use consensus_api::{StorageError, StoreId, WriteSeq};
 
 use super::cleaning::Cleaning;
-use super::rotation::{Seal, begin};
+use super::rotation::{Seal, begin_segment};
 use super::{EndMarker, GRADUAL_FILL_BYTES_MIN, Writer};
 use crate::disk::{File, Folder};
 use crate::format::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
@@ -30,13 +30,13 @@ use crate::write::write_group::WriteGroup;
 
 /// Size in bytes of the first segment after a start. The segment is small so that startup need not wait for a full preallocation.
 const FIRST_BYTES: u64 = 1 << 20;
-/// Length of the startup phase, during which no whole spare is preallocated.
+/// Length of the startup phase, during which the spare (the preallocated next segment file) is not filled completely.
 const STARTUP_PHASE: Duration = Duration::from_millis(500);
 
 /// Directory, threads and settings that the writer shares with the rest of the log.
 #[derive(Clone)]
 pub(crate) struct Resources {
-    pub(crate) folder: Arc<dyn Folder>,
+    pub(crate) directory: Arc<dyn Folder>,
     pub(crate) shared: Arc<Shared>,
     /// Thread for snapshot I/O and segment removal.
     pub(crate) background: IoThread,
@@ -49,7 +49,7 @@ pub(crate) struct Resources {
 }
 
 /// Recovered state from which the writer starts.
-pub(crate) struct Found {
+pub(crate) struct RecoveredSegments {
     pub(crate) store: StoreId,
     pub(crate) segments: VecDeque<Arc<Segment>>,
     pub(crate) last: LastSegment,
@@ -57,15 +57,15 @@ pub(crate) struct Found {
     pub(crate) spare: Option<Arc<dyn File>>,
 }
 
-/// Calls `attempt` with the size `bytes`. While the disk is full, retries with half the size, down to `least`.
+/// Calls `attempt` with the size `bytes`. While the disk is full, retries with half the size, down to `bytes_min`.
 fn retry_smaller<T>(
     mut bytes: u64,
-    least: u64,
+    bytes_min: u64,
     attempt: impl Fn(u64) -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
     loop {
         match attempt(bytes) {
-            Err(StorageError::Full { .. }) if bytes > least => bytes = (bytes / 2).max(least),
+            Err(StorageError::Full { .. }) if bytes > bytes_min => bytes = (bytes / 2).max(bytes_min),
             done => return done,
         }
     }
@@ -82,15 +82,15 @@ struct Replacement {
 
 impl Writer {
     /// Creates the writer, and durably prepares the segment in which the log continues.
-    pub(crate) fn start(resources: Resources, found: Found) -> Result<Self, StorageError> {
-        let Resources { folder, shared, background, spares, recycled, segment_bytes, shared_segments_max } =
+    pub(crate) fn start(resources: Resources, found: RecoveredSegments) -> Result<Self, StorageError> {
+        let Resources { directory, shared, background, spares, recycled, segment_bytes, shared_segments_max } =
             resources;
-        let Found { store, segments, last, spare } = found;
+        let RecoveredSegments { store, segments, last, spare } = found;
         let spare_can_wait = segment_bytes >= GRADUAL_FILL_BYTES_MIN && !spares.is_inline();
         let spare =
-            Spare::new(folder.clone(), segment_bytes, spares, shared.clone(), recycled.clone(), spare);
+            Spare::new(directory.clone(), segment_bytes, spares, shared.clone(), recycled.clone(), spare);
         let file =
-            last.segment.file(&*folder).map_err(StorageError::io("cannot open", &last.segment.path))?;
+            last.segment.file(&*directory).map_err(StorageError::io("cannot open", &last.segment.path))?;
         let mut writer = Self {
             store,
             shared,
@@ -109,10 +109,10 @@ impl Writer {
             is_fresh: false,
             end: last.end,
             group: WriteGroup::default(),
-            run: 0..0,
+            staged_bytes: 0..0,
             buffer: Vec::new(),
-            placed: Vec::new(),
-            staged: 0,
+            staged_positions: Vec::new(),
+            staged_count: 0,
             write_lacked_space: false,
             next_batch: last.next_batch,
             durable_batch: last.last_batch,
@@ -121,17 +121,18 @@ impl Writer {
             has_compacted: false,
             group_began_in: last.segment.header.seq,
             oldest_recorded: 0,
-            removable: None,
-            unsealed: None,
+            removable_before: None,
+            pending_seal: None,
             copy_guard_renewed_at: Instant::now(),
-            folder,
+            directory,
         };
         writer.continue_after(&last)?;
-        if writer.unsealed.is_none() {
+        // The copy guard is the file that detects a restored copy of the directory. The seal marks the previous segment's end.
+        if writer.pending_seal.is_none() {
             writer.renew_copy_guard(); // otherwise the guard is renewed together with the seal
         }
         if !writer.sync()? {
-            return Err(StorageError::Full { path: writer.folder.path().to_owned() });
+            return Err(StorageError::Full { path: writer.directory.path().to_owned() });
         }
         Ok(writer)
     }
@@ -160,12 +161,12 @@ impl Writer {
         let mut has_checkpoint = last.has_operations || self.shared.logs().checkpoint().is_empty();
         has_checkpoint |= mutated("file/segment-without-its-head");
         is_complete &= has_checkpoint;
-        let replaces = self.replaces_safely()?;
-        if is_complete && !replaces && self.is_resumable(last) {
+        let can_replace = self.replaces_safely()?;
+        if is_complete && !can_replace && self.is_resumable(last) {
             return self.resume(last);
         }
         if is_complete
-            && replaces
+            && can_replace
             && let Some(replacement) = self.prepare_replacement(last, first_bytes)?
         {
             return self.replace_last_segment(replacement);
@@ -185,18 +186,18 @@ impl Writer {
         self.capacity = last.capacity;
         self.prev_checksum = last.last_checksum;
         self.oldest_recorded = last.oldest_needed;
-        self.removable = Some(last.oldest_needed);
+        self.removable_before = Some(last.oldest_needed);
         // The previous process may have exited before it recorded that segments are no longer needed.
         self.has_compacted = true;
         let header = self.segment.header;
         let segments = lock(&self.segments);
-        self.unsealed = segments.iter().rev().nth(1).map(|prev| Seal::again(prev, &header));
+        self.pending_seal = segments.iter().rev().nth(1).map(|prev| Seal::rebuild(prev, &header));
         drop(segments);
         self.shared.set_seed(self.segment.seed);
         self.spare.request(header.seq + 1, self.spare_target_bytes());
         // Write a new end marker: directly after the marker of a closed log, a damaged batch would look like stale data of a recycled
         // file.
-        self.mark(EndMarker::Idle)
+        self.write_end_marker(EndMarker::Idle)
     }
 
     /// Starts a new segment after `last`. The new header records where `last` ends.
@@ -204,15 +205,17 @@ impl Writer {
         let file = if let Some(ready) = self.spare.take()? {
             ready
         } else {
-            let (folder, seq) = (&*self.folder, last.segment.header.seq + 1);
+            let (directory, seq) = (&*self.directory, last.segment.header.seq + 1);
             // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and every further start would leave another.
             let checkpoint_bytes =
                 batch::encoded_len(&self.shared.logs().checkpoint()) as u64 + super::EMPTY_BATCH_BYTES;
-            let least = segment::HEADER_BYTES + checkpoint_bytes.next_multiple_of(segment::HEADER_BYTES);
-            retry_smaller(first_bytes.max(least), least, |bytes| spare::prepare(folder, seq, bytes))?
+            let bytes_min = segment::HEADER_BYTES + checkpoint_bytes.next_multiple_of(segment::HEADER_BYTES);
+            retry_smaller(first_bytes.max(bytes_min), bytes_min, |bytes| {
+                spare::prepare(directory, seq, bytes)
+            })?
         };
         self.rotate(file, last.last_batch)?;
-        if let Some(seal) = &mut self.unsealed {
+        if let Some(seal) = &mut self.pending_seal {
             seal.is_truncated = true;
         }
         Ok(())
@@ -227,15 +230,16 @@ impl Writer {
         bytes: u64,
     ) -> Result<Option<Replacement>, StorageError> {
         let header = last.segment.header;
-        let held = last.end - segment::HEADER_BYTES;
+        let content_bytes = last.end - segment::HEADER_BYTES;
         // Segment 1 has only a header.
-        if header.seq == 1 || held > (bytes - segment::HEADER_BYTES) / 2 {
+        if header.seq == 1 || content_bytes > (bytes - segment::HEADER_BYTES) / 2 {
             return Ok(None);
         }
         let mut old = vec![0; last.end as usize];
         self.file.read_at(&mut old, 0).map_err(StorageError::io("cannot read", &last.segment.path))?;
-        let least = (last.end + super::RESERVED_BYTES.min(held)).next_multiple_of(PAGE_BYTES) + PAGE_BYTES;
-        match retry_smaller(bytes, least.min(bytes), |bytes| self.copy(last, &old, bytes)) {
+        let bytes_min =
+            (last.end + super::RESERVED_BYTES.min(content_bytes)).next_multiple_of(PAGE_BYTES) + PAGE_BYTES;
+        match retry_smaller(bytes, bytes_min.min(bytes), |bytes| self.copy(last, &old, bytes)) {
             Err(StorageError::Full { .. }) => Ok(None),
             copied => copied,
         }
@@ -244,26 +248,28 @@ impl Writer {
     /// Returns whether a rename replaces a file atomically. On FAT a power failure may lose both files. On an SMB share, if another
     /// program has the old file open, Linux deletes that file and then cannot reuse its name.
     fn replaces_safely(&self) -> Result<bool, StorageError> {
-        let volume = self.folder.volume().map_err(StorageError::io("cannot stat", self.folder.path()))?;
+        let volume =
+            self.directory.volume().map_err(StorageError::io("cannot stat", self.directory.path()))?;
         Ok(!volume.renumbers)
     }
 
     /// Copies the operations of the last segment, whose bytes are `old`, into one batch of a new file with the same segment number.
     fn copy(&self, last: &LastSegment, old: &[u8], bytes: u64) -> Result<Option<Replacement>, StorageError> {
-        let folder = &*self.folder;
+        let directory = &*self.directory;
         let before = last.segment.header;
-        let allocation = Allocation::begin(folder, before.seq, bytes, None)?.fill(folder, || bytes)?;
+        let allocation = Allocation::begin(directory, before.seq, bytes, None)?.fill(directory, || bytes)?;
         let (oldest_needed, first_batch) = (self.oldest_needed(), last.next_batch);
-        let begun = begin(folder, allocation.file().clone(), |salt, prepared_bytes| SegmentHeader {
-            version: self.format_version(),
-            salt,
-            prepared_bytes,
-            first_batch,
-            oldest_needed,
-            ..before
-        });
+        let begun =
+            begin_segment(directory, allocation.file().clone(), |salt, prepared_bytes| SegmentHeader {
+                version: self.format_version(),
+                salt,
+                prepared_bytes,
+                first_batch,
+                oldest_needed,
+                ..before
+            });
         let (segment, mut page) =
-            begun.map_err(StorageError::io("cannot begin a segment in", folder.path()))?;
+            begun.map_err(StorageError::io("cannot begin a segment in", directory.path()))?;
         let header = BatchHeader {
             seq: first_batch,
             durable_seq: last.last_batch,
@@ -276,9 +282,9 @@ impl Writer {
         let Some(checksum) = copy_operations(old, last.segment.seed, &position, &mut page) else {
             return Ok(None);
         };
-        allocation.write(folder, &page)?;
+        allocation.write(directory, &page)?;
         // Verify the copy by reading it as the next start would, before anything depends on it.
-        let contents = Contents::read(folder, &segment, None)?;
+        let contents = Contents::read(directory, &segment, None)?;
         let bytes = page.len() as u64;
         Ok((contents.end == bytes).then_some(Replacement { segment, allocation, contents, bytes, checksum }))
     }
@@ -286,11 +292,11 @@ impl Writer {
     /// Renames the copy over the last segment, and points the index and the writer at the copy.
     fn replace_last_segment(&mut self, replacement: Replacement) -> Result<(), StorageError> {
         let Replacement { segment, allocation, mut contents, bytes, checksum } = replacement;
-        self.file = allocation.finish(&*self.folder)?;
+        self.file = allocation.finish(&*self.directory)?;
         let SegmentHeader { seq, first_batch, oldest_needed, .. } = segment.header;
         let mut segments = lock(&self.segments);
         segments.pop_back();
-        self.unsealed = segments.back().map(|prev| Seal::again(prev, &segment.header));
+        self.pending_seal = segments.back().map(|prev| Seal::rebuild(prev, &segment.header));
         segments.push_back(segment.clone());
         drop(segments);
         let mut logs = self.shared.logs();
@@ -311,7 +317,7 @@ impl Writer {
         self.next_batch = first_batch + 1;
         self.prev_checksum = checksum;
         self.oldest_recorded = oldest_needed;
-        self.removable = Some(oldest_needed);
+        self.removable_before = Some(oldest_needed);
         self.segment = segment;
         self.spare.request(seq + 1, self.spare_target_bytes());
         Ok(())

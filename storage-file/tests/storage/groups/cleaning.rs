@@ -13,8 +13,8 @@ use crate::harness::*;
 /// Group that writes and compacts continuously.
 const BUSY: u32 = 100;
 
-/// Lets the busy group write `kibibytes` KiB. Returns the peak number of segments, including the spare.
-fn most_segments(host: &mut Host, disk: &SimulatedDisk, kibibytes: u64) -> usize {
+/// Lets the busy group write `kibibytes` KiB. Returns the peak number of segments, including the spare (the preallocated next segment).
+fn peak_segments(host: &mut Host, disk: &SimulatedDisk, kibibytes: u64) -> usize {
     let counts = (0..kibibytes / 4).map(|_| {
         host.churn(BUSY, 4);
         segments(disk).len()
@@ -26,21 +26,21 @@ fn most_segments(host: &mut Host, disk: &SimulatedDisk, kibibytes: u64) -> usize
 fn idle_groups_pin_no_segment() {
     let disk = SimulatedDisk::new(1);
     let mut host = Host::on(&disk);
-    let own = |group: u32| vec![entry(1, group.into(), 20), entry(2, group.into(), 30)];
+    let entries_of = |group: u32| vec![entry(1, group.into(), 20), entry(2, group.into(), 30)];
     for group in 0..4 {
-        host.write(group, put(own(group)));
+        host.write(group, put(entries_of(group)));
         host.write(group, vote(group.into()));
     }
     // A stopped group must not pin a segment either.
     host.running.remove(&3);
-    let most = most_segments(&mut host, &disk, 400);
-    assert!(most <= 4 && disk.bytes(segment(25)).is_none(), "{most}: {:?}", segments(&disk));
+    let segments_max = peak_segments(&mut host, &disk, 400);
+    assert!(segments_max <= 4 && disk.bytes(segment(25)).is_none(), "{segments_max}: {:?}", segments(&disk));
     assert_eq!(host.overdue, [], "small groups are copied without a snapshot");
-    assert!((0..4).all(|group| host.entries(group).unwrap() == own(group)));
+    assert!((0..4).all(|group| host.entries(group).unwrap() == entries_of(group)));
     disk.crash();
     let mut host = Host::on(&disk);
     for group in 0..4 {
-        assert_eq!(host.entries(group).unwrap(), own(group));
+        assert_eq!(host.entries(group).unwrap(), entries_of(group));
         assert_eq!(host.restart(group).outline.hard_state.unwrap()[0], group as u8);
     }
 }
@@ -48,7 +48,7 @@ fn idle_groups_pin_no_segment() {
 #[test]
 fn large_group_is_asked_for_snapshot_until_it_compacts() {
     let disk = SimulatedDisk::new(2);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().shared_segments_max(8)).unwrap();
     host.write(1, put([entry(1, 1, 20)]));
     host.write(2, put((1..=10).map(|index| entry(index, 1, 600))));
     host.churn(BUSY, 60);
@@ -70,7 +70,7 @@ fn large_group_is_asked_for_snapshot_until_it_compacts() {
 #[test]
 fn simultaneous_compaction_recycles_all_freed_segments() {
     let disk = SimulatedDisk::new(2);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().shared_segments_max(8)).unwrap();
     let mut last = 0;
     while host.overdue.is_empty() {
         last += 1;
@@ -78,29 +78,30 @@ fn simultaneous_compaction_recycles_all_freed_segments() {
     }
     let before = segments(&disk).len();
     [1, 2].into_iter().for_each(|group| host.write(group, [compact(last, 1)].into_iter().collect()));
-    let kept = disk.names(DIRECTORY).iter().filter(|name| name.ends_with(".recycled.new")).count();
+    let recycled = disk.names(DIRECTORY).iter().filter(|name| name.ends_with(".recycled.new")).count();
     // The first segment is too short to be recycled.
-    assert!(kept >= 7 && kept + segments(&disk).len() <= before, "{kept} of {before}");
+    assert!(recycled >= 7 && recycled + segments(&disk).len() <= before, "{recycled} of {before}");
 }
 
 #[test]
 fn uncompacted_group_with_oversized_entry_is_copied_forward() {
     let disk = SimulatedDisk::new(3);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small().shared_segments_max(4)).unwrap();
-    let kept: Vec<_> = (1..=12).map(|index| entry(index, 1, if index == 5 { 20_000 } else { 900 })).collect();
-    kept.chunks(3).for_each(|some| host.write(2, put(some.to_vec())));
-    let most = most_segments(&mut host, &disk, 600);
-    assert!(most <= 10, "{most}");
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().shared_segments_max(4)).unwrap();
+    let entries: Vec<_> =
+        (1..=12).map(|index| entry(index, 1, if index == 5 { 20_000 } else { 900 })).collect();
+    entries.chunks(3).for_each(|some| host.write(2, put(some.to_vec())));
+    let segments_max = peak_segments(&mut host, &disk, 600);
+    assert!(segments_max <= 10, "{segments_max}");
     assert!(host.overdue.contains(&GroupId(2)));
     disk.crash();
-    assert_eq!(Host::on(&disk).entries(2).unwrap(), kept);
+    assert_eq!(Host::on(&disk).entries(2).unwrap(), entries);
 }
 
 /// Returns the number of segments ever started for a group that keeps 90 entries of `bytes` bytes.
 fn segments_begun_for(bytes: usize) -> u64 {
     let disk = SimulatedDisk::new(4);
     let mut host =
-        Host::open_in(disk.folder(DIRECTORY), small().segment_bytes(64 << 10).shared_segments_max(4))
+        Host::open_in(disk.folder(DIRECTORY), small_config().segment_bytes(64 << 10).shared_segments_max(4))
             .unwrap();
     (1..=90).for_each(|index| host.write(2, put([entry(index, 1, bytes)])));
     let newest = segments(&disk).pop().unwrap();
@@ -124,7 +125,7 @@ fn badly_packed_entries_are_not_copied_repeatedly() {
 #[test]
 fn copying_ends_when_segment_removal_fails() {
     let (disk, plan) = (SimulatedDisk::new(5), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     let failing = plan.clone();
     plan.listen(move |operation, _| {
         if operation == Operation::Name {
@@ -141,12 +142,13 @@ fn copying_ends_when_segment_removal_fails() {
 #[test]
 fn full_disk_frees_segments_pinned_by_idle_groups() {
     let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small().shared_segments_max(8)).unwrap();
+    let mut host =
+        Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config().shared_segments_max(8)).unwrap();
     host.write(1, put([entry(1, 1, 20)]));
     plan.set_room(Some(40 << 10));
     host.churn(BUSY, 300);
     host.submit(BUSY, vote(1)).unwrap();
-    host.work().unwrap();
+    host.poll_storage().unwrap();
     assert_eq!(host.start(1).unwrap().log.room(), DiskSpace::Ample);
     disk.crash();
     assert_eq!(Host::on(&disk).entries(1).unwrap(), [entry(1, 1, 20)]);
@@ -155,7 +157,7 @@ fn full_disk_frees_segments_pinned_by_idle_groups() {
 #[test]
 fn copy_without_space_does_not_block_compaction() {
     let (disk, plan) = (SimulatedDisk::new(7), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     host.write(1, put([entry(1, 1, 20_000)]));
     // Fill the disk just when the entry is read for its copy, which needs more than a segment.
     let (filling, is_full) = (plan.clone(), Arc::new(AtomicBool::new(false)));
@@ -178,7 +180,7 @@ fn copy_without_space_does_not_block_compaction() {
 #[test]
 fn small_groups_on_full_disk_are_copied_only_if_all_fit() {
     let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
-    let config = small().shared_segments_max(64);
+    let config = small_config().shared_segments_max(64);
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), config).unwrap();
     (1..=6).for_each(|group| host.write(group, put([entry(1, 1, 1_200)])));
     plan.set_room(Some(0));
@@ -199,7 +201,7 @@ fn restarts_do_not_accumulate_shared_segments() {
     host.write(1, put([entry(1, 1, 20)]));
     (2..150).for_each(|group| drop(host.submit(group, vote(1))));
     for _ in 0..20 {
-        host.work().unwrap();
+        host.poll_storage().unwrap();
         disk.crash();
         host = Host::on(&disk);
     }

@@ -11,7 +11,7 @@ use quorate_storage_file::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLogConfig, FileReader, GroupLog, SharedFileLog};
 use testkit::conformance;
 
-use super::host::small;
+use super::host::small_config;
 use crate::harness::*;
 
 /// A group's log with its shared storage, and a neighbour group that writes other entries at the same indices.
@@ -23,11 +23,11 @@ struct GroupWithNeighbour {
 }
 
 impl GroupWithNeighbour {
-    fn open(folder: Arc<dyn Folder>, config: FileLogConfig, group: u32) -> Result<Self, StorageError> {
-        Ok(Self { group: GroupId(group), attached: None, logs: SharedFileLog::open_in(folder, config)? })
+    fn open(directory: Arc<dyn Folder>, config: FileLogConfig, group: u32) -> Result<Self, StorageError> {
+        Ok(Self { group: GroupId(group), attached: None, logs: SharedFileLog::open_in(directory, config)? })
     }
 
-    fn own(&self) -> &GroupLog {
+    fn tested_log(&self) -> &GroupLog {
         &self.attached.as_ref().unwrap()[0]
     }
 }
@@ -37,17 +37,17 @@ impl LogStorage for GroupWithNeighbour {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         self.logs.attach(identity)?;
-        let (mut own, mut neighbour) = (self.logs.log(self.group)?, self.logs.log(GroupId(99))?);
+        let (mut tested, mut neighbour) = (self.logs.log(self.group)?, self.logs.log(GroupId(99))?);
         neighbour.attach(identity)?;
-        let recovered = own.attach(identity)?;
-        self.attached = Some([own, neighbour]);
+        let recovered = tested.attach(identity)?;
+        self.attached = Some([tested, neighbour]);
         Ok(recovered)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        let [own, neighbour] = self.attached.as_mut().unwrap();
+        let [tested, neighbour] = self.attached.as_mut().unwrap();
         neighbour.submit(seq, put([entry(seq.0 % 7 + 1, 9, 20)]))?;
-        own.submit(seq, batch)
+        tested.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
@@ -57,18 +57,18 @@ impl LogStorage for GroupWithNeighbour {
     }
 
     fn reader(&self) -> FileReader {
-        self.own().reader()
+        self.tested_log().reader()
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        self.own().snapshots()
+        self.tested_log().snapshots()
     }
 }
 
 /// Creates a disk, and returns a function that opens the log of `group` on it with background threads.
 fn fresh(group: u32) -> impl FnMut() -> GroupWithNeighbour {
     let disk = SimulatedDisk::new(1);
-    move || GroupWithNeighbour::open(disk.folder(DIRECTORY), small().inline(false), group).unwrap()
+    move || GroupWithNeighbour::open(disk.folder(DIRECTORY), small_config().inline(false), group).unwrap()
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn group_log_passes_crash_conformance() {
             if let Some(operations) = fails_at {
                 power_fails_in(&disk, operations);
             }
-            GroupWithNeighbour::open(disk.folder(DIRECTORY), small(), 7)
+            GroupWithNeighbour::open(disk.folder(DIRECTORY), small_config(), 7)
         }
     });
 }

@@ -76,8 +76,11 @@ fn quarantine_after_damage_gives_every_group_a_new_log() {
     let at = three_groups(&disk);
     let mut before = Host::on(&disk.fork(1));
     disk.damage(segment(2), |bytes| bytes[at] ^= 1);
-    assert!(matches!(Host::open_in(disk.folder(DIRECTORY), small()), Err(StorageError::Corrupt { .. })));
-    let config = small().confirmed(RecoveryMode::Quarantine);
+    assert!(matches!(
+        Host::open_in(disk.folder(DIRECTORY), small_config()),
+        Err(StorageError::Corrupt { .. })
+    ));
+    let config = small_config().confirmed(RecoveryMode::Quarantine);
     let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert!(host.recovered.notes.concat().contains("was set aside"));
     assert_eq!(host.groups(), [0; 0]);
@@ -105,7 +108,7 @@ fn unsafe_truncate_keeps_all_groups_up_to_damage() {
     let at = three_groups(&disk);
     let store = Host::on(&disk.fork(1)).recovered.store;
     disk.damage(segment(2), |bytes| bytes[at] ^= 1);
-    let config = small().confirmed(RecoveryMode::UnsafeTruncate(store));
+    let config = small_config().confirmed(RecoveryMode::UnsafeTruncate(store));
     let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert_eq!([0, 1, 2].map(|group| host.entries(group).unwrap().len()), [2, 2, 0]);
     assert_eq!(host.snapshot(2).unwrap().unwrap(), b"state");

@@ -13,7 +13,7 @@ use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::simulated::SimulatedDisk;
 use testkit::conformance::Model;
 
-use super::host::{Host, small, snapshot_directories};
+use super::host::{Host, small_config, snapshot_directories};
 use crate::harness::*;
 
 /// Group that writes only at the beginning, so its entries outlive their segment only by being copied forward.
@@ -37,13 +37,13 @@ enum Step {
 struct GroupsModel(BTreeMap<u32, (usize, Model)>);
 
 impl GroupsModel {
-    fn of(steps: &[Step]) -> Self {
+    fn after(steps: &[Step]) -> Self {
         let mut logs = Self(BTreeMap::new());
-        steps.iter().enumerate().for_each(|(at, step)| logs.take(at, step));
+        steps.iter().enumerate().for_each(|(at, step)| logs.apply(at, step));
         logs
     }
 
-    fn take(&mut self, at: usize, step: &Step) {
+    fn apply(&mut self, at: usize, step: &Step) {
         match step {
             Step::Create(group) => drop(self.0.insert(*group, (at, Model::default()))),
             Step::Write(group, batch) => {
@@ -60,7 +60,7 @@ fn history(seed: u64, count: usize) -> Vec<Step> {
     let mut prng = Prng(seed);
     let first = put([entry(1, 1, 30), entry(2, 1, 30)]);
     let mut steps = vec![Step::Create(0), Step::Create(IDLE), Step::Write(IDLE, first)];
-    let (mut logs, mut to_write) = (GroupsModel::of(&steps), BTreeMap::new());
+    let (mut logs, mut to_write) = (GroupsModel::after(&steps), BTreeMap::new());
     while steps.len() < count {
         let group = BUSY[prng.below(4) as usize];
         let step = match (logs.0.get(&group), prng.below(24)) {
@@ -77,7 +77,7 @@ fn history(seed: u64, count: usize) -> Vec<Step> {
                 Step::Write(group, left.next().unwrap())
             }
         };
-        logs.take(steps.len(), &step);
+        logs.apply(steps.len(), &step);
         steps.push(step);
     }
     steps
@@ -91,7 +91,7 @@ enum Receipt {
 
 /// Execution of a history across several process incarnations.
 #[derive(Clone)]
-struct Run<'a> {
+struct HistoryRun<'a> {
     steps: &'a [Step],
     /// Number of steps that were acknowledged, or recovered at a start.
     acked: usize,
@@ -102,19 +102,19 @@ struct Run<'a> {
     prng: Prng,
 }
 
-impl<'a> Run<'a> {
+impl<'a> HistoryRun<'a> {
     const fn new(steps: &'a [Step], seed: u64) -> Self {
         Self { steps, acked: 0, stores: BTreeMap::new(), snapshots: BTreeMap::new(), prng: Prng(seed) }
     }
 
     /// Runs one incarnation: checks the recovered state, then executes up to `count` steps or until the disk fails. Panics if the log is
     /// rejected as damaged.
-    fn run_incarnation(&mut self, folder: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
-        let result = Host::open_in(folder, small()).and_then(|mut host| {
+    fn run_incarnation(&mut self, directory: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
+        let result = Host::open_in(directory, small_config()).and_then(|mut host| {
             let logs = self.check(&mut host)?;
             let steps = self.acked..self.steps.len().min(self.acked.saturating_add(count));
             let executed = self.execute(&mut host, logs, steps);
-            if host.work().is_err() {
+            if host.poll_storage().is_err() {
                 let refuses = |group| host.submit(group, Batch::new()).is_err();
                 assert!(BUSY.into_iter().all(refuses), "a failure poisons the logs of all groups");
             }
@@ -132,7 +132,7 @@ impl<'a> Run<'a> {
         }
         // Group 0 always exists.
         self.acked = self.acked.max(1);
-        let mut logs = GroupsModel::of(&self.steps[..self.acked]);
+        let mut logs = GroupsModel::after(&self.steps[..self.acked]);
         let difference = |logs: &GroupsModel| {
             if !logs.0.keys().eq(found.keys()) {
                 return Some(format!("groups {:?} instead of {:?}", found.keys(), logs.0.keys()));
@@ -143,7 +143,7 @@ impl<'a> Run<'a> {
                     let differs = model.difference(&recovered.outline, entries);
                     Some(format!(
                         "group {group}: {}",
-                        differs.or_else(|| is_other.then(|| "another id".to_owned()))?
+                        differs.or_else(|| is_other.then(|| "another store ID".to_owned()))?
                     ))
                 },
             )
@@ -151,17 +151,21 @@ impl<'a> Run<'a> {
         let (acked, first_difference) = (self.acked, difference(&logs));
         while difference(&logs).is_some() {
             let step = self.steps.get(self.acked);
-            logs.take(
+            logs.apply(
                 self.acked,
                 step.unwrap_or_else(|| panic!("after {acked} steps: {first_difference:?}")),
             );
             self.acked += 1;
         }
         for (group, (created_at, _)) in &logs.0 {
-            let taken = host.snapshot(*group)?.map(|state| usize::from_le_bytes(state.try_into().unwrap()));
-            assert!(taken >= self.snapshots.get(created_at).copied(), "group {group} has lost a snapshot");
+            let snapshot_step =
+                host.snapshot(*group)?.map(|state| usize::from_le_bytes(state.try_into().unwrap()));
             assert!(
-                taken.is_none_or(|taken| taken > *created_at),
+                snapshot_step >= self.snapshots.get(created_at).copied(),
+                "group {group} has lost a snapshot"
+            );
+            assert!(
+                snapshot_step.is_none_or(|snapshot_step| snapshot_step > *created_at),
                 "group {group} has the snapshot of an earlier log"
             );
         }
@@ -178,13 +182,13 @@ impl<'a> Run<'a> {
         let (mut waiting, mut unpolled) = (VecDeque::new(), 0);
         for at in steps {
             let step = &self.steps[at];
-            logs.take(at, step);
+            logs.apply(at, step);
             match step {
                 Step::Create(group) => {
                     let store = host.start(*group)?.recovered.store;
                     assert!(
                         self.stores.range(..at).all(|(_, earlier)| *earlier != store),
-                        "an id is used again"
+                        "a store ID is reused"
                     );
                     self.stores.insert(at, store);
                 }
@@ -200,9 +204,9 @@ impl<'a> Run<'a> {
                     for _ in 0..POLLS_MAX {
                         let Err(StorageError::Full { .. }) = host.start(*group) else { break };
                     }
-                    let outline = host.start(*group)?.recovered.outline.clone();
+                    let summary = host.start(*group)?.recovered.outline.clone();
                     assert_eq!(
-                        logs.0[group].1.difference(&outline, &host.entries(*group)?),
+                        logs.0[group].1.difference(&summary, &host.entries(*group)?),
                         None,
                         "step {at}"
                     );
@@ -218,8 +222,8 @@ impl<'a> Run<'a> {
             if unpolled == 0 {
                 self.poll(host, &mut waiting)?;
                 // Sometimes let a write group span several segments.
-                let most = if self.prng.below(6) == 0 { 30 } else { 4 };
-                unpolled = 1 + self.prng.below(most);
+                let steps_max = if self.prng.below(6) == 0 { 30 } else { 4 };
+                unpolled = 1 + self.prng.below(steps_max);
             }
             unpolled -= 1;
         }
@@ -232,7 +236,7 @@ impl<'a> Run<'a> {
         host: &mut Host,
         waiting: &mut VecDeque<(usize, Receipt)>,
     ) -> Result<(), StorageError> {
-        host.work()?;
+        host.poll_storage()?;
         while let Some((at, receipt)) = waiting.front_mut() {
             let is_durable = match receipt {
                 Receipt::Batch(group, seq) => host.durable(*group)? >= *seq,
@@ -268,7 +272,9 @@ impl<'a> Run<'a> {
         drop(host);
         let host = self.run_incarnation(disk.folder(DIRECTORY), 0).unwrap();
         let exists = |name: &String| {
-            host.running.iter().any(|(group, it)| *name == format!("{group}-{}", it.recovered.store))
+            host.running
+                .iter()
+                .any(|(group, running)| *name == format!("{group}-{}", running.recovered.store))
         };
         assert!(snapshot_directories(disk).iter().all(exists), "{:?}", snapshot_directories(disk));
     }
@@ -276,7 +282,7 @@ impl<'a> Run<'a> {
 
 /// Stops a group and discards its receipts, because a stopped group gets no acknowledgements.
 fn stop(host: &mut Host, group: u32, waiting: &mut VecDeque<(usize, Receipt)>) {
-    waiting.retain(|(_, receipt)| !matches!(receipt, Receipt::Batch(of, _) if *of == group));
+    waiting.retain(|(_, receipt)| !matches!(receipt, Receipt::Batch(owner, _) if *owner == group));
     host.running.remove(&group);
 }
 
@@ -285,7 +291,7 @@ const STEPS: usize = 130;
 #[test]
 fn generated_history_covers_all_step_kinds() {
     let (steps, disk) = (history(0, STEPS), SimulatedDisk::new(0));
-    Run::new(&steps, 0).finish(&disk);
+    HistoryRun::new(&steps, 0).finish(&disk);
     assert!(disk.bytes(segment(4)).is_none(), "the idle group's entries were copied: {:?}", segments(&disk));
     let count = |is: fn(&Step) -> bool| steps.iter().filter(|step| is(step)).count();
     assert!(count(|step| matches!(step, Step::Create(_))) > BUSY.len() + 3, "groups are created again");
@@ -299,7 +305,7 @@ fn generated_history_covers_all_step_kinds() {
 fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(&SimulatedDisk)) {
     let steps = history(seed, STEPS);
     for operation in (1..).step_by(stride) {
-        let (disk, mut run) = (SimulatedDisk::new(seed << 32 | operation), Run::new(&steps, seed));
+        let (disk, mut run) = (SimulatedDisk::new(seed << 32 | operation), HistoryRun::new(&steps, seed));
         disk.set_volume(volume);
         println!("seed {seed}, operation {operation}");
         power_fails_in(&disk, operation);
@@ -338,13 +344,14 @@ fn groups_recovered_after_kill_survive_power_loss() {
 
 /// Fails the n-th `operation`, for every `stride`-th n. Returns the number of runs in which the log failed.
 fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Failure) -> u64 {
-    let (steps, mut ended) = (history(seed, STEPS), 0);
+    let (steps, mut failed_runs) = (history(seed, STEPS), 0);
     for nth in (1..).step_by(stride) {
-        let (disk, plan, mut run) = (SimulatedDisk::new(nth), FaultPlan::default(), Run::new(&steps, seed));
+        let (disk, plan, mut run) =
+            (SimulatedDisk::new(nth), FaultPlan::default(), HistoryRun::new(&steps, seed));
         println!("seed {seed}, {failure:?} of {operation:?} {nth}");
         plan.fail(operation, nth, failure);
         let host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), usize::MAX);
-        ended += u64::from(host.is_err());
+        failed_runs += u64::from(host.is_err());
         if nth % 2 == 0 {
             disk.crash();
         } else {
@@ -355,7 +362,7 @@ fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Fail
             break;
         }
     }
-    ended
+    failed_runs
 }
 
 #[test]
@@ -367,7 +374,7 @@ fn failed_sync_keeps_all_groups() {
 #[ignore = "takes long"]
 fn io_error_at_any_operation_keeps_all_groups() {
     let (other, full) = (ErrorKind::Other, ErrorKind::StorageFull);
-    for (seed, (operation, failure, least)) in (20..).zip([
+    for (seed, (operation, failure, failed_runs_min)) in (20..).zip([
         (Operation::Write, Failure::Error(other), 30),
         (Operation::Write, Failure::ShortWrite(other), 30),
         // A write to a full disk is retried, except while the log is being opened.
@@ -379,8 +386,8 @@ fn io_error_at_any_operation_keeps_all_groups() {
         (Operation::Name, Failure::Error(other), 5),
         (Operation::Read, Failure::Error(other), 5),
     ]) {
-        let ended = fail_everywhere(seed, 1, operation, failure);
-        assert!(ended >= least, "{operation:?} {failure:?}: {ended}");
+        let failed_runs = fail_everywhere(seed, 1, operation, failure);
+        assert!(failed_runs >= failed_runs_min, "{operation:?} {failure:?}: {failed_runs}");
     }
 }
 
@@ -388,7 +395,8 @@ fn io_error_at_any_operation_keeps_all_groups() {
 fn fill_everywhere(seed: u64, stride: usize) {
     let steps = history(seed, STEPS);
     for full_at in (1..STEPS).step_by(stride) {
-        let (disk, plan, mut run) = (SimulatedDisk::new(seed), FaultPlan::default(), Run::new(&steps, seed));
+        let (disk, plan, mut run) =
+            (SimulatedDisk::new(seed), FaultPlan::default(), HistoryRun::new(&steps, seed));
         println!("seed {seed}, full at step {full_at}");
         let mut host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), full_at).unwrap();
         plan.set_room_for_a_while(run.prng.below(3) * 6000, 1 + run.prng.below(40));
@@ -396,7 +404,7 @@ fn fill_everywhere(seed: u64, stride: usize) {
             power_fails_in(&disk, 1 + run.prng.below(200));
         }
         let rest = full_at + 1;
-        let executed = run.execute(&mut host, GroupsModel::of(&steps[..rest]), rest..STEPS);
+        let executed = run.execute(&mut host, GroupsModel::after(&steps[..rest]), rest..STEPS);
         assert!(executed.is_ok() || full_at % 2 == 0, "a full disk must only delay writes: {executed:?}");
         disk.crash();
         run.finish(&disk);
@@ -419,13 +427,13 @@ fn frequent_restarts_lose_nothing_and_leave_few_files() {
     for (seed, volume) in [(40, Volume::default()), (41, Volume::renumbering())] {
         let (steps, disk) = (history(seed, 400), SimulatedDisk::new(seed));
         disk.set_volume(volume);
-        let mut run = Run::new(&steps, seed);
-        for created_at in 0..150 {
-            if created_at % 3 == 0 {
+        let mut run = HistoryRun::new(&steps, seed);
+        for restart in 0..150 {
+            if restart % 3 == 0 {
                 power_fails_in(&disk, 1 + run.prng.below(40));
             }
-            let host = run.run_incarnation(disk.folder(DIRECTORY), created_at % 8);
-            match created_at % 4 {
+            let host = run.run_incarnation(disk.folder(DIRECTORY), restart % 8);
+            match restart % 4 {
                 0 => drop(host),
                 1 => disk.kill(),
                 _ => {}

@@ -18,7 +18,7 @@ use quorate_storage_file::{FileLogConfig, GroupLog, SharedFileLog};
 use crate::harness::*;
 
 /// Returns a configuration with few small segments, so that short tests free many segments, and inline I/O for determinism.
-pub(crate) fn small() -> FileLogConfig {
+pub(crate) fn small_config() -> FileLogConfig {
     FileLogConfig::default().segment_bytes(16 << 10).shared_segments_max(2).inline(true)
 }
 
@@ -44,20 +44,20 @@ pub(crate) fn no_waker() -> Context<'static> {
 }
 
 impl Host {
-    pub(crate) fn open_in(folder: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
-        let mut logs = SharedFileLog::open_in(folder, config)?;
+    pub(crate) fn open_in(directory: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
+        let mut logs = SharedFileLog::open_in(directory, config)?;
         let recovered = logs.attach(&identity())?;
         Ok(Self { running: BTreeMap::new(), logs, recovered, overdue: Vec::new() })
     }
 
     /// Opens the storage on a simulated disk.
     pub(crate) fn on(disk: &SimulatedDisk) -> Self {
-        Self::open_in(disk.folder(DIRECTORY), small()).unwrap()
+        Self::open_in(disk.folder(DIRECTORY), small_config()).unwrap()
     }
 
     /// Opens the storage in a real directory.
     pub(crate) fn at(path: &Path) -> Self {
-        Self::open_in(Arc::new(RealFolder::open(path).unwrap()), small()).unwrap()
+        Self::open_in(Arc::new(RealFolder::open(path).unwrap()), small_config()).unwrap()
     }
 
     pub(crate) fn groups(&self) -> Vec<u32> {
@@ -89,7 +89,7 @@ impl Host {
     }
 
     /// Polls the storage once, which writes the queued batches in inline mode.
-    pub(crate) fn work(&mut self) -> Result<(), StorageError> {
+    pub(crate) fn poll_storage(&mut self) -> Result<(), StorageError> {
         self.logs.poll_work(&mut no_waker(), &mut self.overdue)
     }
 
@@ -107,7 +107,7 @@ impl Host {
     /// Writes a batch durably.
     pub(crate) fn write(&mut self, group: u32, batch: Batch) {
         let seq = self.submit(group, batch).unwrap();
-        self.work().unwrap();
+        self.poll_storage().unwrap();
         assert_eq!(self.durable(group).unwrap(), seq);
     }
 
@@ -125,7 +125,7 @@ impl Host {
     pub(crate) fn remove(&mut self, group: u32) {
         self.running.remove(&group);
         let removal = self.logs.remove(GroupId(group));
-        self.work().unwrap();
+        self.poll_storage().unwrap();
         removal.now_or_never().expect("the removal is durable").unwrap();
     }
 
@@ -176,7 +176,7 @@ pub(crate) fn write_groups(open: impl Fn() -> Host) {
         for (at, batch) in batches(process, 15).into_iter().enumerate() {
             host.submit(at as u32 % 3, batch).unwrap();
         }
-        host.work().unwrap();
+        host.poll_storage().unwrap();
         for group in 0..3 {
             let index = host.restart(group).outline.last().0;
             host.take_snapshot(group, index, &[group as u8; 99]).unwrap();

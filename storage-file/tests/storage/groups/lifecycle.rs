@@ -48,13 +48,13 @@ fn unwritten_log_gets_same_store_id_after_crash() {
 
 #[test]
 fn removal_deletes_snapshots_but_not_recreated_log() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut host = Host::at(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut host = Host::at(directory.path());
     let old = host.restart(7).store;
     host.take_snapshot(7, 9, b"old").unwrap();
     host.take_snapshot(8, 9, b"neighbour").unwrap();
-    let directory = folder.path().join(format!("snapshots/7-{old}"));
-    assert!(directory.join("0000000000000009.snap").exists());
+    let snapshot_directory = directory.path().join(format!("snapshots/7-{old}"));
+    assert!(snapshot_directory.join("0000000000000009.snap").exists());
     host.running.remove(&7);
     let mut removal = host.logs.remove(GroupId(7));
     assert_eq!(host.snapshot(7).unwrap(), None);
@@ -62,9 +62,9 @@ fn removal_deletes_snapshots_but_not_recreated_log() {
     assert!((&mut removal).now_or_never().is_none(), "the removal is not durable yet");
     host.write(7, put([entry(4, 1, 20)]));
     removal.now_or_never().unwrap().unwrap();
-    assert!(!directory.exists());
+    assert!(!snapshot_directory.exists());
     drop(host);
-    let mut host = Host::at(folder.path());
+    let mut host = Host::at(directory.path());
     assert_eq!(host.entries(7).unwrap(), [entry(4, 1, 20)]);
     assert_eq!(host.snapshot(7).unwrap().unwrap(), b"new");
     assert_eq!(host.snapshot(8).unwrap().unwrap(), b"neighbour");
@@ -100,7 +100,7 @@ fn snapshot_of_unwritten_log_is_kept_until_removal() {
         host = Host::on(&disk);
         assert_eq!(host.groups(), [1, 7]);
         assert_eq!((host.restart(7).store, host.snapshot(7).unwrap().unwrap()), (store, b"first".to_vec()));
-        host.work().unwrap();
+        host.poll_storage().unwrap();
     }
     disk.crash();
     let mut host = Host::on(&disk);
@@ -122,7 +122,7 @@ fn snapshot_handle_does_not_keep_directory_locked() {
 fn api_misuse_is_rejected_without_affecting_other_groups() {
     let disk = SimulatedDisk::new(6);
     let refusal = |result: Result<(), StorageError>| result.unwrap_err().to_string();
-    let mut logs = SharedFileLog::open_in(disk.folder(DIRECTORY), small()).unwrap();
+    let mut logs = SharedFileLog::open_in(disk.folder(DIRECTORY), small_config()).unwrap();
     assert!(refusal(logs.log(GroupId(1)).map(drop)).contains("must be attached"));
     drop(logs);
     let mut host = Host::on(&disk);

@@ -16,11 +16,11 @@ use crate::harness::*;
 #[test]
 fn one_write_and_one_sync_serve_all_groups() {
     let disk = SimulatedDisk::new(1);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small().segment_bytes(256 << 10)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().segment_bytes(256 << 10)).unwrap();
     let before = disk.counts();
     (0..200).for_each(|group| drop(host.submit(group, put([entry(1, group.into(), 50)]))));
     assert_eq!(host.durable(7).unwrap(), 0);
-    host.work().unwrap();
+    host.poll_storage().unwrap();
     assert!((0..200).all(|group| host.durable(group).unwrap() == 1));
     host.write(7, Batch::new());
     assert_eq!((disk.counts().writes - before.writes, disk.counts().syncs - before.syncs), (1, 1));
@@ -30,7 +30,7 @@ fn one_write_and_one_sync_serve_all_groups() {
 fn batch_with_sequence_number_0_is_reported_durable() {
     let mut host = Host::on(&SimulatedDisk::new(1));
     host.start(1).unwrap().log.submit(WriteSeq(0), vote(1)).unwrap();
-    host.work().unwrap();
+    host.poll_storage().unwrap();
     assert!(matches!(host.start(1).unwrap().log.poll_durable(&mut no_waker()), Poll::Ready(Ok(WriteSeq(0)))));
 }
 
@@ -38,14 +38,14 @@ fn batch_with_sequence_number_0_is_reported_durable() {
 fn interleaved_groups_with_same_indices_stay_separate() {
     let disk = SimulatedDisk::new(2);
     let mut host = Host::on(&disk);
-    let own = |group: u32| (1..=5).map(|index| entry(index, group.into(), 10)).collect::<Vec<_>>();
+    let entries_of = |group: u32| (1..=5).map(|index| entry(index, group.into(), 10)).collect::<Vec<_>>();
     for at in 0..5 {
-        (0..3).for_each(|group| drop(host.submit(group, put([own(group)[at].clone()]))));
+        (0..3).for_each(|group| drop(host.submit(group, put([entries_of(group)[at].clone()]))));
     }
-    host.work().unwrap();
+    host.poll_storage().unwrap();
     // Check 3 states: as written, as recovered, and as rewritten by the first start.
     for _ in 0..3 {
-        assert!((0..3).all(|group| host.entries(group).unwrap() == own(group)));
+        assert!((0..3).all(|group| host.entries(group).unwrap() == entries_of(group)));
         disk.crash();
         host = Host::on(&disk);
     }
@@ -54,11 +54,11 @@ fn interleaved_groups_with_same_indices_stay_separate() {
 #[test]
 fn batch_waiting_for_space_is_not_reported_durable() {
     let (disk, plan) = (SimulatedDisk::new(3), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     plan.set_room(Some(0));
     host.submit(1, vote(1)).unwrap();
     host.submit(2, put([entry(1, 1, 100_000)])).unwrap();
-    host.work().unwrap();
+    host.poll_storage().unwrap();
     assert_eq!((host.durable(1).unwrap(), host.durable(2).unwrap()), (1, 0));
     assert_ne!(host.start(3).unwrap().log.room(), DiskSpace::Ample, "the disk is full for all");
     host.running.remove(&2);
@@ -73,13 +73,15 @@ fn batch_waiting_for_space_is_not_reported_durable() {
 #[test]
 fn failed_sync_fails_every_group_with_original_error() {
     let (disk, plan) = (SimulatedDisk::new(4), FaultPlan::default());
-    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small()).unwrap();
+    let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     (1..=3).for_each(|group| host.write(group, vote(1)));
     plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::Other));
     host.submit(1, vote(2)).unwrap();
     host.running.remove(&3);
     let removal = host.logs.remove(3.into());
-    for failure in [host.work().err(), host.durable(1).err(), host.durable(2).err(), host.start(4).err()] {
+    for failure in
+        [host.poll_storage().err(), host.durable(1).err(), host.durable(2).err(), host.start(4).err()]
+    {
         assert!(failure.unwrap().to_string().contains("cannot sync"));
     }
     assert!(removal.now_or_never().unwrap().is_err());
@@ -89,7 +91,7 @@ fn failed_sync_fails_every_group_with_original_error() {
 #[test]
 fn groups_on_separate_threads_are_woken_and_lose_nothing() {
     let disk = SimulatedDisk::new(5);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small().inline(false)).unwrap();
+    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().inline(false)).unwrap();
     host.submit(9, put([entry(1, 9, 20)])).unwrap();
     let mut writers = Vec::new();
     for group in 0..4 {
@@ -134,7 +136,7 @@ fn ten_thousand_groups_share_a_few_files() {
             .for_each(|op| batch.push(op));
         host.submit(group, batch).unwrap();
     }
-    host.work().unwrap();
+    host.poll_storage().unwrap();
     for index in 1..=56 {
         let mut batch = put([entry(index, 1, 256 << 10)]);
         batch.push(compact(index, 1));
