@@ -63,8 +63,8 @@ impl Model {
     }
 
     /// Describes the first difference between the model and the summary and entries of a storage. Returns `None` if they agree.
-    pub fn difference(&self, outline: &LogSummary, entries: &[Entry]) -> Option<String> {
-        self.difference_of_outline(outline).or_else(|| self.difference_of_entries(entries))
+    pub fn difference(&self, summary: &LogSummary, entries: &[Entry]) -> Option<String> {
+        self.difference_of_summary(summary).or_else(|| self.difference_of_entries(entries))
     }
 
     /// Describes the first difference between the model and the entries of a storage.
@@ -83,25 +83,25 @@ impl Model {
         entries.get(expected.len()).map(|found| format!("{found:?} is read and should not be there"))
     }
 
-    fn difference_of_outline(&self, outline: &LogSummary) -> Option<String> {
-        let runs = outline
+    fn difference_of_summary(&self, summary: &LogSummary) -> Option<String> {
+        let runs = summary
             .runs()
             .iter()
             .flat_map(|run| (run.first.0..=run.last.0).map(|index| (Index(index), run.generation)));
         // Takes 1 more than expected, so that a corrupt run with a huge range is detected without iterating it.
         let runs: Vec<_> = runs.take(self.entries.len() + 1).collect();
         let expected: Vec<_> = self.entries.iter().map(|(index, entry)| (*index, entry.generation)).collect();
-        let of_members = |entry: &&Entry| entry.kind == EntryKind::Membership;
-        let memberships: Vec<_> = self.entries.values().filter(of_members).collect();
-        let reported: Vec<_> = outline.memberships().iter().collect();
-        None.or_else(|| differs("hard state", &outline.hard_state, &self.hard_state))
-            .or_else(|| differs("snapshot mark", &outline.snapshot, &self.snapshot))
-            .or_else(|| differs("compaction mark", &outline.compacted, &self.compacted))
+        let is_membership = |entry: &&Entry| entry.kind == EntryKind::Membership;
+        let memberships: Vec<_> = self.entries.values().filter(is_membership).collect();
+        let reported: Vec<_> = summary.memberships().iter().collect();
+        None.or_else(|| differs("hard state", &summary.hard_state, &self.hard_state))
+            .or_else(|| differs("snapshot mark", &summary.snapshot, &self.snapshot))
+            .or_else(|| differs("compaction mark", &summary.compacted, &self.compacted))
             .or_else(|| {
-                let (found, expected) = (&outline.compacted_generation, &self.compacted_generation);
+                let (found, expected) = (&summary.compacted_generation, &self.compacted_generation);
                 differs("generation of the compaction mark", found, expected)
             })
-            .or_else(|| differs("watermark", &outline.watermark, &self.watermark))
+            .or_else(|| differs("watermark", &summary.watermark, &self.watermark))
             .or_else(|| differs("list of memberships", &reported, &memberships))
             .or_else(|| differs("list of entries", &runs, &expected))
     }

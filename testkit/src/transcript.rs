@@ -5,7 +5,7 @@
 //! > cluster 3
 //! > timeout 1
 //! > settle
-//!   node 1: follower, round 0 -> leader, round 1, commit 1
+//!   node 1 is leader of round 1, log [1], commit 1
 //! ```
 //!
 //! Lines that begin with `>` are the script, and lines that begin with `#` are comments. [`play`] writes all other lines.
@@ -148,8 +148,15 @@ struct Player<E: Engine> {
     shown: Vec<String>,
 }
 
-/// The printed state of a member: its role, its round, the rounds of its entries, and its commit index.
-type Line = (Role, u64, Vec<u64>, u64);
+/// The printed state of a member.
+#[derive(PartialEq)]
+struct MemberState {
+    role: Role,
+    round: u64,
+    /// The round of each entry.
+    log: Vec<u64>,
+    commit: u64,
+}
 
 impl<E: Engine> Player<E> {
     fn execute(&mut self, command: &str) -> Result<(), String> {
@@ -214,9 +221,9 @@ impl<E: Engine> Player<E> {
         let found = match words {
             ["leader", node] => (self.bench.leader(), Some(self.node(node)?)).mismatch(),
             ["no", "leader"] => (self.bench.leader(), None).mismatch(),
-            ["commit", node, index] => (self.line(self.node(node)?).3, number(index)?).mismatch(),
-            ["round", node, round] => (self.line(self.node(node)?).1, number(round)?).mismatch(),
-            ["log", node, rounds @ ..] => (self.line(self.node(node)?).2, numbers(rounds)?).mismatch(),
+            ["commit", node, index] => (self.state_of(self.node(node)?).commit, number(index)?).mismatch(),
+            ["round", node, round] => (self.state_of(self.node(node)?).round, number(round)?).mismatch(),
+            ["log", node, rounds @ ..] => (self.state_of(self.node(node)?).log, numbers(rounds)?).mismatch(),
             ["disk", node, found @ ..] => {
                 (rounds(self.bench.member(self.node(node)?).disk.durable()), numbers(found)?).mismatch()
             }
@@ -265,18 +272,18 @@ impl<E: Engine> Player<E> {
     }
 
     /// Delivers or drops the packets that are in flight now: all of them, or those from one node to another.
-    fn move_packets(&mut self, way: Option<(NodeId, NodeId)>, arrive: bool) {
+    fn move_packets(&mut self, link: Option<(NodeId, NodeId)>, arrive: bool) {
         let groups = self.groups.clone();
         self.bench.lose(|packet| groups.get(&NodeId(packet.from)) != groups.get(&NodeId(packet.to)));
         let is_selected = |packet: &Packet<E::Message>| {
-            way.is_none_or(|(from, to)| (from.0, to.0) == (packet.from, packet.to))
+            link.is_none_or(|(from, to)| (from.0, to.0) == (packet.from, packet.to))
         };
-        let (count, mut place) = (self.bench.packets().len(), 0);
+        let (count, mut position) = (self.bench.packets().len(), 0);
         for _ in 0..count {
-            if self.bench.packets().get(place).is_some_and(is_selected) {
-                self.bench.choose(&if arrive { Choice::Deliver(place) } else { Choice::Lose(place) });
+            if self.bench.packets().get(position).is_some_and(is_selected) {
+                self.bench.choose(&if arrive { Choice::Deliver(position) } else { Choice::Lose(position) });
             } else {
-                place += 1;
+                position += 1;
             }
         }
     }
@@ -298,27 +305,33 @@ impl<E: Engine> Player<E> {
         self.bench.nodes().contains(&node).then_some(node).ok_or_else(|| format!("there is no node {node}"))
     }
 
-    fn line(&self, node: NodeId) -> Line {
+    fn state_of(&self, node: NodeId) -> MemberState {
         let member = self.bench.member(node);
         let Some(status) = member.engine.as_ref().map(Engine::standing) else {
-            return (Role::Follower, 0, Vec::new(), 0);
+            return MemberState { role: Role::Follower, round: 0, log: Vec::new(), commit: 0 };
         };
-        (status.role, status.generation.round, rounds(member.disk.view()), status.commit.0)
+        MemberState {
+            role: status.role,
+            round: status.generation.round,
+            log: rounds(member.disk.view()),
+            commit: status.commit.0,
+        }
     }
 
-    fn statuses(&self) -> BTreeMap<NodeId, Line> {
-        self.bench.nodes().into_iter().map(|node| (node, self.line(node))).collect()
+    fn statuses(&self) -> BTreeMap<NodeId, MemberState> {
+        self.bench.nodes().into_iter().map(|node| (node, self.state_of(node))).collect()
     }
 
     /// Prints the output of `show`, and the state of each member that has changed.
-    fn print_changes(&mut self, before: &BTreeMap<NodeId, Line>, out: &mut String) {
+    fn print_changes(&mut self, before: &BTreeMap<NodeId, MemberState>, out: &mut String) {
         for line in self.shown.drain(..) {
             let _ = writeln!(out, "  {line}");
         }
-        for (node, (role, round, log, commit)) in self.statuses() {
+        for (node, state) in self.statuses() {
+            let MemberState { role, round, log, commit } = &state;
             let now = format!("{} of round {round}, log {log:?}, commit {commit}", role.as_str());
             let was = before.get(&node);
-            if was.is_some_and(|was| *was != (role, round, log, commit)) {
+            if was.is_some_and(|was| *was != state) {
                 let _ = writeln!(out, "  node {node} is {now}");
             }
         }

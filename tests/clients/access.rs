@@ -11,12 +11,12 @@ use quorate::{Client, ClientListener, Error, NodeId};
 
 use crate::cluster::{Cluster, Counter};
 
-fn secret(of: Permission) -> Secret {
-    Secret::new(format!("a secret of those who {of}")).unwrap()
+fn secret(permission: Permission) -> Secret {
+    Secret::new(format!("a secret of those who {permission}")).unwrap()
 }
 
 /// Opens an additional client listener on member `id` that requires a secret.
-async fn closed_listener(cluster: &Cluster, id: u64) -> ClientListener {
+async fn listener_with_secrets(cluster: &Cluster, id: u64) -> ClientListener {
     let access = [Permission::Read, Permission::Write, Permission::Administer]
         .into_iter()
         .fold(ClientAccess::default(), |access, permission| access.secret(permission, secret(permission)));
@@ -30,7 +30,7 @@ fn config() -> ClientConfig {
 
 pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    let listener = closed_listener(&cluster, 1).await;
+    let listener = listener_with_secrets(&cluster, 1).await;
     let member = || [(1_u64, listener.local_addr().to_string())];
     let client = |permission| -> Client<Counter> {
         Client::with_config(Remote::members_with_secret("counters", member(), secret(permission)), config())
@@ -51,13 +51,13 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
 
 pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine>() {
     let mut cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    cluster.run::<E>(4).await;
+    cluster.start_member::<E>(4).await;
     let follower = async {
         let leader = cluster.node(1).wait_for_leader().await.unwrap();
         (1..=3).find(|id| NodeId(*id) != leader).unwrap()
     };
     let follower = follower.await;
-    let listener = closed_listener(&cluster, follower).await;
+    let listener = listener_with_secrets(&cluster, follower).await;
     let admin =
         |permission| AdminClient::remote("", [listener.local_addr().to_string()], Some(secret(permission)));
     let operator = admin(Permission::Administer);
@@ -80,7 +80,7 @@ pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine
     assert_eq!(operator.statuses().await[0].1.as_ref().unwrap().role, Role::Leader);
     let operator = AdminClient::remote("counters", &both, Some(secret(Permission::Administer)));
     let refused = operator.members().await.unwrap_err();
-    assert!(refused.to_string().contains("secret"), "the next one knows no secret: {refused}");
+    assert!(refused.to_string().contains("secret"), "the second listener accepts no secret: {refused}");
 
     // By default no client may administer.
     let unauthenticated = AdminClient::remote("counters", [cluster.address(4).to_string()], None);

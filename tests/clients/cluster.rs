@@ -61,26 +61,26 @@ impl Cluster {
         let members = [const { None }; MEMBERS_MAX].into();
         let mut cluster = Self { network, members, addresses: vec![any; MEMBERS_MAX], config, dir };
         for id in 1..=3 {
-            cluster.run::<E>(id).await;
+            cluster.start_member::<E>(id).await;
         }
         cluster
     }
 
     /// Starts member `id`. A member with an ID above 3 waits to be added.
-    pub(crate) async fn run<E: Engine>(&mut self, id: u64) {
+    pub(crate) async fn start_member<E: Engine>(&mut self, id: u64) {
         let at = id as usize - 1;
         let log = FileLog::open(self.dir.path().join(id.to_string())).unwrap();
         let node = local_node(&self.network, "counters", id, &[1, 2, 3], Counter::default());
         let node = node.storage(log).engine::<E>().start().unwrap();
         assert_eq!(node.status().engine, E::NAME);
-        let port = open(self.addresses[at], &node, &self.config).await;
-        self.addresses[at] = port.local_addr();
-        self.members[at] = Some((node, port));
+        let listener = open(self.addresses[at], &node, &self.config).await;
+        self.addresses[at] = listener.local_addr();
+        self.members[at] = Some((node, listener));
     }
 
     pub(crate) async fn stop(&mut self, id: u64) {
-        if let Some((node, port)) = self.members[id as usize - 1].take() {
-            drop(port);
+        if let Some((node, listener)) = self.members[id as usize - 1].take() {
+            drop(listener);
             node.shutdown().await;
         }
     }
@@ -88,10 +88,10 @@ impl Cluster {
     /// Closes a member's client listener with all its connections, and reopens the listener.
     pub(crate) async fn reopen(&mut self, id: u64) {
         let at = id as usize - 1;
-        let (node, port) = self.members[at].take().expect("the member runs");
-        drop(port);
-        let port = open(self.addresses[at], &node, &self.config).await;
-        self.members[at] = Some((node, port));
+        let (node, listener) = self.members[at].take().expect("the member runs");
+        drop(listener);
+        let listener = open(self.addresses[at], &node, &self.config).await;
+        self.members[at] = Some((node, listener));
     }
 
     pub(crate) fn node(&self, id: u64) -> &Node<Counter> {
@@ -112,7 +112,7 @@ impl Cluster {
 async fn open(address: SocketAddr, node: &Node<Counter>, config: &ClientListenerConfig) -> ClientListener {
     loop {
         match config.clone().open(address, node.clone()).await {
-            Ok(port) => return port,
+            Ok(listener) => return listener,
             Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
         }
     }

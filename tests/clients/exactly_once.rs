@@ -19,8 +19,8 @@ use crate::cluster::{Cluster, Counter, LONG};
 
 /// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for several faults.
 pub(crate) fn duration() -> Duration {
-    let given = std::env::var("QUORATE_CLIENT_SECONDS").ok().and_then(|text| text.parse().ok());
-    Duration::from_secs(given.unwrap_or(15))
+    let configured = std::env::var("QUORATE_CLIENT_SECONDS").ok().and_then(|text| text.parse().ok());
+    Duration::from_secs(configured.unwrap_or(15))
 }
 
 /// Returns a client configuration whose deadline is longer than the test.
@@ -47,18 +47,18 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
         workers.map(|client| tokio::spawn(increment(client.clone(), end.clone()))).collect();
 
     // The sequence of faults differs between runs.
-    let mut chance = Random::new(u64::from(std::process::id()));
+    let mut random = Random::new(u64::from(std::process::id()));
     let (begun, mut faults) = (Instant::now(), 0_u32);
     while begun.elapsed() < duration() {
         let leader = cluster.node(1).status().leader.map_or(1, |leader| leader.0);
-        let victim = if chance.below(2) == 0 { leader } else { chance.below(3) + 1 };
-        let fault_duration = Duration::from_millis(300 + chance.below(2500));
-        match chance.below(3) {
+        let victim = if random.below(2) == 0 { leader } else { random.below(3) + 1 };
+        let fault_duration = Duration::from_millis(300 + random.below(2500));
+        match random.below(3) {
             0 => cluster.network.isolate(victim),
             1 => {
                 cluster.stop(victim).await;
                 tokio::time::sleep(fault_duration / 2).await;
-                cluster.run::<E>(victim).await;
+                cluster.start_member::<E>(victim).await;
             }
             _ => {
                 // Only the responses in flight are lost.
@@ -88,10 +88,10 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
 pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let remote = cluster.client(no_deadline());
-    let near =
+    let in_process =
         Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), no_deadline());
     for round in 1..=30_u64 {
-        let (writer, reader) = if round % 2 == 0 { (&remote, &near) } else { (&near, &remote) };
+        let (writer, reader) = if round % 2 == 0 { (&remote, &in_process) } else { (&in_process, &remote) };
         assert_eq!(writer.execute(&1).await.unwrap().0, round);
         assert!(writer.query_at(writer.own_writes(), &()).await.unwrap() >= round);
         assert_eq!(reader.query(&()).await, Ok(round));
@@ -112,7 +112,7 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
     assert_eq!(
         long.1.len(),
         2 << 20,
-        "an answer that is not remembered reaches the client that waits for it"
+        "a response that is too large to cache reaches the client that waits for it"
     );
     let late = short_sessions.deadline(Duration::from_millis(1));
     let client: Client<Counter> =
@@ -127,7 +127,7 @@ pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>()
     let (client, end) = (cluster.client(ClientConfig::default()), Arc::new(AtomicBool::new(false)));
     let worker = tokio::spawn(increment(client.clone(), end.clone()));
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
-        cluster.run::<E>(new).await;
+        cluster.start_member::<E>(new).await;
         let wanted = Membership::of_voters((old + 1..=new).map(NodeId)).unwrap();
         // If the leader is lost meanwhile, the outcome is unknown; repeating the request is harmless.
         while let Err(error) = cluster.node(new - 1).change_membership(wanted.clone()).await {
@@ -136,7 +136,7 @@ pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>()
         let members = (old + 1..=new).map(|id| (id, cluster.address(id).to_string()));
         client.set_members(Remote::members("counters", members));
         cluster.stop(old).await;
-        client.execute(&0).await.expect("it reaches the remaining members");
+        client.execute(&0).await.expect("the client reaches the remaining members");
     }
     end.store(true, Ordering::Relaxed);
     let seen = worker.await.unwrap();

@@ -14,28 +14,28 @@ use tokio::net::TcpStream;
 
 use crate::cluster::{Cluster, Counter, LONG};
 
-fn quick() -> ClientConfig {
+fn client_config() -> ClientConfig {
     ClientConfig::default().deadline(Duration::from_secs(20))
 }
 
-fn hello(cluster: &str) -> Vec<u8> {
+fn handshake(cluster: &str) -> Vec<u8> {
     [b"qrclnt01", &[cluster.len() as u8][..], cluster.as_bytes()].concat()
 }
 
 /// Connects to member 1 and completes the handshake.
 async fn connected(cluster: &Cluster) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
-    stream.write_all(&hello("counters")).await.unwrap();
+    stream.write_all(&handshake("counters")).await.unwrap();
     assert_eq!(stream.read_u8().await.unwrap(), 0);
     stream
 }
 
 /// Returns all bytes that the listener sends before it closes the connection.
 async fn read_until_closed(stream: &mut TcpStream) -> Vec<u8> {
-    let mut words = Vec::new();
+    let mut received = Vec::new();
     // A reset also counts as closed.
-    let _ = stream.read_to_end(&mut words).await;
-    words
+    let _ = stream.read_to_end(&mut received).await;
+    received
 }
 
 pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>() {
@@ -49,7 +49,7 @@ pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>(
         &[1, 0, 0, 0, 0, 0, 0, 0, 7],                         // too short
         &[64, 0, 0, 0, 0, 0, 0, 0],                           // a header without a body
     ];
-    invalid.extend(frames.map(|frame| [hello("counters"), frame.to_vec()].concat()));
+    invalid.extend(frames.map(|frame| [handshake("counters"), frame.to_vec()].concat()));
     for bytes in invalid {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let _ = stream.write_all(&bytes).await;
@@ -57,30 +57,30 @@ pub(crate) async fn invalid_input_is_refused_and_listener_stays_open<E: Engine>(
         assert!(read_until_closed(&mut stream).await.len() <= 1, "at most the handshake response");
     }
     let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(&hello("others")).await.unwrap();
+    stream.write_all(&handshake("others")).await.unwrap();
     let refusal = String::from_utf8_lossy(&read_until_closed(&mut stream).await).into_owned();
     assert!(refusal.contains("it belongs to the cluster counters, not to others"), "{refusal}");
-    assert!(cluster.client(quick()).execute(&1).await.is_ok(), "the port still serves");
+    assert!(cluster.client(client_config()).execute(&1).await.is_ok(), "the port still serves");
 }
 
 pub(crate) async fn incomplete_request_delays_no_other_client<E: Engine>() {
-    let little = ClientListenerConfig::default().bytes_max(1 << 20);
-    let cluster = Cluster::start::<E>(little).await;
+    let small_budget = ClientListenerConfig::default().bytes_max(1 << 20);
+    let cluster = Cluster::start::<E>(small_budget).await;
     let member = [(1_u64, cluster.address(1).to_string())];
-    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), client_config());
     client.execute(&1).await.unwrap();
     let mut silent = Vec::new();
-    for there in [0, 0, 64 << 10, 64 << 10] {
+    for sent_bytes in [0, 0, 64 << 10, 64 << 10] {
         let header = [(8_u32 << 20).to_le_bytes(), [0; 4]].concat();
         let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
-        stream.write_all(&[hello("counters"), header, vec![0; there]].concat()).await.unwrap();
+        stream.write_all(&[handshake("counters"), header, vec![0; sent_bytes]].concat()).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), 0);
         silent.push(stream);
     }
     // Let the listener read the headers.
     tokio::time::sleep(Duration::from_millis(100)).await;
     let answered = tokio::time::timeout(Duration::from_secs(3), client.execute(&1)).await;
-    assert_eq!(answered.expect("nothing to wait for").unwrap().0, 2);
+    assert_eq!(answered.expect("the incomplete requests do not delay the command").unwrap().0, 2);
 }
 
 /// Encodes a session request in the client wire format.
@@ -108,10 +108,10 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
     const COMMANDS: u64 = 10;
     const DROPPED: u8 = 6;
     let frame_max = Duration::from_secs(60);
-    let little = ClientListenerConfig::default().answers_bytes_max(1 << 20).frame_max(frame_max);
-    let cluster = Cluster::start::<E>(little).await;
+    let small_budget = ClientListenerConfig::default().answers_bytes_max(1 << 20).frame_max(frame_max);
+    let cluster = Cluster::start::<E>(small_budget).await;
     let member = [(1_u64, cluster.address(1).to_string())];
-    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), client_config());
     client.execute(&0).await.unwrap();
 
     let mut stream = connected(&cluster).await;
@@ -126,14 +126,14 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
     for sequence in 1..=COMMANDS {
         stream.write_all(&request(sequence)).await.unwrap();
     }
-    while client.query(&()).await.expect("others have their answers") < COMMANDS * LONG {
+    while client.query(&()).await.expect("other clients get their responses") < COMMANDS * LONG {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let mut dropped = 0;
     for _ in 1..=COMMANDS {
         dropped += u64::from(reply(&mut stream).await.0 == DROPPED);
     }
-    assert!(dropped > 0, "20 MiB of answers waited where 1 MiB may");
+    assert!(dropped > 0, "20 MiB of responses were queued despite a limit of 1 MiB");
     for sequence in 1..=COMMANDS {
         stream.write_all(&request(sequence)).await.unwrap();
         assert_ne!(reply(&mut stream).await.0, DROPPED);
@@ -143,9 +143,9 @@ pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>()
 
 pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
-    cluster.client(quick()).execute(&1).await.unwrap();
+    cluster.client(client_config()).execute(&1).await.unwrap();
     let members = [(1_u64, "127.0.0.1:1".to_owned()), (2, cluster.address(2).to_string())];
-    let long = quick().pause(Duration::from_secs(10));
+    let long = client_config().pause(Duration::from_secs(10));
     let client: Client<Counter> = Client::with_config(Remote::members("counters", members), long);
     for _ in 0..4 {
         let answered = tokio::time::timeout(Duration::from_secs(5), client.query(&())).await;
@@ -158,16 +158,16 @@ pub(crate) async fn clients_beyond_the_limit_are_refused_with_a_reason<E: Engine
     let cluster = Cluster::start::<E>(few).await;
     let _first = connected(&cluster).await;
     let mut second = TcpStream::connect(cluster.address(1)).await.unwrap();
-    second.write_all(&hello("counters")).await.unwrap();
+    second.write_all(&handshake("counters")).await.unwrap();
     let refusal = String::from_utf8_lossy(&read_until_closed(&mut second).await).into_owned();
     assert!(refusal.contains("as many clients as it takes"), "{refusal}");
-    assert!(cluster.client(quick()).execute(&1).await.is_ok(), "another member takes the client");
+    assert!(cluster.client(client_config()).execute(&1).await.is_ok(), "another member takes the client");
 }
 
 pub(crate) async fn listener_with_extreme_options_serves_or_fails_to_open<E: Engine>() {
     let many = ClientListenerConfig::default().requests_max(usize::MAX);
     let cluster = Cluster::start::<E>(many).await;
-    assert!(cluster.client(quick()).execute(&1).await.is_ok());
+    assert!(cluster.client(client_config()).execute(&1).await.is_ok());
     let nobody = ClientListenerConfig::default().connections_max(0);
     let refused = nobody.open("127.0.0.1:0", cluster.node(1).clone()).await.unwrap_err();
     assert!(refused.to_string().contains("connections_max is 0; it may be 1 or more"), "{refused}");
@@ -183,20 +183,20 @@ pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
         tests::wait_while(|| !tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap())),
     )
     .await
-    .expect("its connection is probed");
+    .expect("the connection has a keepalive timer");
 }
 
 pub(crate) async fn member_errors_reach_client<E: Engine>() {
     let cluster = Cluster::start::<E>(ClientListenerConfig::default()).await;
     let mut stream = TcpStream::connect(cluster.address(1)).await.unwrap();
-    drop(stream.write_all(&hello("counters")).await);
+    drop(stream.write_all(&handshake("counters")).await);
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }
-    let impatient = ClientConfig::default().deadline(Duration::from_secs(4));
-    let refused = cluster.client(impatient.clone()).query(&()).await;
+    let short_deadline = ClientConfig::default().deadline(Duration::from_secs(4));
+    let refused = cluster.client(short_deadline.clone()).query(&()).await;
     assert!(matches!(refused, Err(Error::NoLeader { .. })), "{refused:?}");
-    let refused = cluster.client(impatient).execute(&1).await.unwrap_err();
+    let refused = cluster.client(short_deadline).execute(&1).await.unwrap_err();
     // The client could not even open a session.
     assert!(!refused.may_have_happened(), "{refused}");
 }
@@ -211,11 +211,11 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
         unauthenticated.push(TcpStream::connect(cluster.address(1)).await.unwrap());
     }
     let member = [(1_u64, cluster.address(1).to_string())];
-    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), quick());
+    let client: Client<Counter> = Client::with_config(Remote::members("counters", member), client_config());
     assert_eq!(client.execute(&1).await.unwrap().0, 1);
-    let words =
+    let received =
         tokio::time::timeout(Duration::from_secs(20), read_until_closed(&mut unauthenticated[0])).await;
-    assert_eq!(words.expect("the oldest connection is closed"), b"");
+    assert_eq!(received.expect("the oldest connection is closed"), b"");
 }
 
 pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {

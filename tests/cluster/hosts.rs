@@ -19,13 +19,13 @@ use tests::wait_while;
 
 const IDS: [u64; 3] = [1, 2, 3];
 
-fn quick() -> NodeConfig {
+fn short_heartbeat() -> NodeConfig {
     NodeConfig::default().heartbeat(Duration::from_millis(20))
 }
 
 fn local_host<E: Engine>(network: &LocalNetwork, id: u64, config: HostConfig) -> Host<E> {
     let host = Host::builder("shop", id).storage(SharedMemoryLog::new()).transport(network.transport(id));
-    host.engine::<E>().config(config).group_config(quick()).start().unwrap()
+    host.engine::<E>().config(config).group_config(short_heartbeat()).start().unwrap()
 }
 
 fn local_hosts<E: Engine>() -> [Host<E>; 3] {
@@ -40,7 +40,7 @@ async fn real_hosts<E: Engine>(directory: &Path) -> Vec<Host<E>> {
     let host = |(id, listener): (u64, quorate::transport::TcpListener)| {
         let logs = SharedFileLog::open(directory.join(id.to_string())).unwrap();
         let host = Host::builder("shop", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
-        host.engine::<E>().group_config(quick()).start().unwrap()
+        host.engine::<E>().group_config(short_heartbeat()).start().unwrap()
     };
     IDS.into_iter().zip(listeners).map(host).collect()
 }
@@ -147,7 +147,11 @@ pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() 
         let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
         let host = Host::builder("shop", 1)
             .storage(SharedFileLog::open_with_config(directory.path(), config).unwrap());
-        host.transport(LocalNetwork::new().transport(1)).engine::<E>().group_config(quick()).start().unwrap()
+        host.transport(LocalNetwork::new().transport(1))
+            .engine::<E>()
+            .group_config(short_heartbeat())
+            .start()
+            .unwrap()
     };
     let host = start();
     add(&host.group(7, [1], Sum(0)).start().unwrap(), 5).await;
@@ -190,7 +194,7 @@ pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
     let hosts = [1, 2].map(|id| local_host::<E>(&network, id, HostConfig::default()));
     let alone =
         Node::builder("shop", 3, IDS, Sum(0)).storage(MemoryLog::new()).transport(network.transport(3));
-    let alone = alone.engine::<E>().config(quick()).start().unwrap();
+    let alone = alone.engine::<E>().config(short_heartbeat()).start().unwrap();
     let (first, others) =
         (group(&hosts, 0), hosts.each_ref().map(|host| host.group(1, [1, 2], Sum(0)).start().unwrap()));
     assert_eq!((add(&alone, 2).await, add(&others[0], 3).await), (2, 3));
@@ -211,7 +215,10 @@ async fn hang(node: &Node<Sum>, until: Arc<Mutex<Receiver<()>>>) {
 pub(crate) async fn hung_state_machine_blocks_no_other_group<E: Engine>() {
     let host = local_host::<E>(&LocalNetwork::new(), 1, HostConfig::default().threads(1));
     let start = |number| {
-        host.group(number, [1], Sum(0)).config(quick().apply_on(Some(ApplyOn::Thread))).start().unwrap()
+        host.group(number, [1], Sum(0))
+            .config(short_heartbeat().apply_on(Some(ApplyOn::Thread)))
+            .start()
+            .unwrap()
     };
     let ([a, b, c], (release, until)) = ([1, 2, 3].map(start), channel());
     let until = Arc::new(Mutex::new(until));
@@ -227,11 +234,11 @@ pub(crate) async fn groups_share_request_budget_of_host<E: Engine>() {
     let groups: Vec<_> = (1..=4).map(|number| host.group(number, [1], Sum(0)).start().unwrap()).collect();
     join_all(groups.iter().map(sum)).await;
     // Each request uses at least 128 bytes of the budget.
-    let taken: Vec<_> = (0..7).map(|_| groups[0].try_propose(1)).collect();
+    let admitted: Vec<_> = (0..7).map(|_| groups[0].try_propose(1)).collect();
     assert!(matches!(groups[1].try_propose(1).await, Err(Error::Busy { .. })));
     let waiting = (0..200).map(|number| groups[1 + number % 3].propose(1));
     try_join_all(waiting.collect::<Vec<_>>()).await.unwrap();
-    try_join_all(taken).await.unwrap();
+    try_join_all(admitted).await.unwrap();
     assert_eq!(join_all(groups.iter().map(sum)).await, [7, 67, 67, 66]);
     // A group that stops releases its share of the budget.
     let refused: Vec<_> = (0..20).map(|_| groups[0].propose(1)).collect();

@@ -68,7 +68,11 @@ async fn node_after_disk_loss_recovers_from_peers() {
     let refused = start(&network, dir.path(), 2, [1, 2, 4]).await.unwrap_err();
     assert!(refused.to_string().contains("name the former ones"), "{refused}");
     let two = start(&network, dir.path(), 2, all).await.unwrap();
-    assert_eq!(two.read("a").await.unwrap().value, Some("kept".into()), "it is known by its new disk");
+    assert_eq!(
+        two.read("a").await.unwrap().value,
+        Some("kept".into()),
+        "the node is accepted with its new disk"
+    );
 }
 
 /// An in-memory log that the test can make full, or make panic.
@@ -142,19 +146,19 @@ async fn options_at_range_bounds_serve_and_go_idle() {
     let mut options = Vec::new();
     let _ = RegistersConfig::default().choose(&mut |option, range| {
         // With a retry interval of a year, a lost message would stall requests for a year.
-        let most = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
-        options.extend([(option, *range.start()), (option, most)]);
+        let maximum = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
+        options.extend([(option, *range.start()), (option, maximum)]);
         None
     });
     assert!(options.len() >= 4, "{options:?}");
     for (name, value) in options {
-        let (network, clock, done) =
+        let (network, clock, io_count) =
             (LocalNetwork::new(), VirtualClock::begin(), Arc::new(AtomicU64::new(0)));
         let mut nodes = Vec::new();
         for id in 1..=3_u64 {
             let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
             let config = config.choose(&mut |option, _| (option == name).then_some(value));
-            let (writes, frames) = (done.clone(), done.clone());
+            let (writes, frames) = (io_count.clone(), io_count.clone());
             let log = Watched(MemoryLog::new(), move |_: &_| {
                 writes.fetch_add(1, Ordering::Relaxed);
                 Ok(())
@@ -171,9 +175,13 @@ async fn options_at_range_bounds_serve_and_go_idle() {
             assert_eq!(changed.map(|answer| answer.version), Ok(version), "{name} of {value}");
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert!(done.swap(0, Ordering::Relaxed) > 0);
+        assert!(io_count.swap(0, Ordering::Relaxed) > 0);
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(done.load(Ordering::Relaxed), 0, "writes and frames while idle, with {name} of {value}");
+        assert_eq!(
+            io_count.load(Ordering::Relaxed),
+            0,
+            "writes and frames while idle, with {name} of {value}"
+        );
     }
 }
 
@@ -194,9 +202,9 @@ async fn full_disk_and_panic_are_reported() {
 
     mode.store(IS_FULL, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("2")).await, Err(RegisterError::StorageFull));
-    let named = Registers::new_change_id().unwrap();
-    let again = nodes[0].retry_change("a", named, put("1")).await;
-    assert_eq!(again, Err(RegisterError::Unknown), "it may have happened the first time");
+    let change_id = Registers::new_change_id().unwrap();
+    let again = nodes[0].retry_change("a", change_id, put("1")).await;
+    assert_eq!(again, Err(RegisterError::Unknown), "the first attempt may have taken effect");
     assert_eq!(nodes[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
     mode.store(WORKS, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("3")).await.unwrap().version, 3);
@@ -204,8 +212,8 @@ async fn full_disk_and_panic_are_reported() {
     assert_eq!(nodes[0].stopped(), None);
     mode.store(PANICS, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("4")).await, Err(RegisterError::Stopped));
-    let why = nodes[0].stopped().unwrap();
-    assert_eq!(&*why, "a part of it panicked: the disk has fallen out");
+    let cause = nodes[0].stopped().unwrap();
+    assert_eq!(&*cause, "a part of it panicked: the disk has fallen out");
 }
 
 /// Nodes of 2 different clusters have each other's addresses. Neither finds a majority, and both report the reason.

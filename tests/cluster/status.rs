@@ -30,13 +30,13 @@ pub(crate) async fn status_shows_last_change_without_timer<E: Engine>() {
 pub(crate) async fn idle_leader_status_shows_all_peers_matched<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
     let leader = leader(&nodes).await;
-    let all_hold_it = |status: &Status| {
+    let all_peers_match = |status: &Status| {
         status.peers.len() >= 2 && status.peers.iter().all(|peer| peer.matched == status.last)
     };
     for _ in 0..10 {
         leader.propose(number(1)).await.unwrap();
         let mut status = leader.watch();
-        let shown = timeout(TIMEOUT, status.wait_for(all_hold_it)).await;
+        let shown = timeout(TIMEOUT, status.wait_for(all_peers_match)).await;
         assert!(shown.is_ok(), "{:?} of {}", leader.status().peers, leader.status().last);
     }
 }

@@ -69,7 +69,7 @@ fn flawed_state_machines_are_rejected_with_promise() {
             2 => conformance::state_machine::total(&make, &commands),
             _ => conformance::state_machine::all(make, commands),
         };
-        let message = message.expect_err("it is broken").to_string();
+        let message = message.expect_err("the state machine has a flaw").to_string();
         assert!(message.starts_with(&format!("StateMachine promise {promise}")), "{message}");
     }
 }

@@ -17,7 +17,7 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 fn in_a_directory() -> impl FnMut() -> FileLog {
     let directory = tempfile::tempdir().expect("a directory");
     let config = FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(false);
-    move || FileLog::open_with_config(directory.path().join("log"), config).expect("it was closed")
+    move || FileLog::open_with_config(directory.path().join("log"), config).expect("the log was closed")
 }
 
 #[test]
@@ -91,7 +91,7 @@ async fn tcp() {
 
 #[tokio::test]
 async fn tcp_with_a_secret() {
-    let secret = Secret::new("a secret that all members share").expect("it is long enough");
+    let secret = Secret::new("a secret that all members share").expect("the secret is long enough");
     conformance::transport(async || over_tcp_with(|_, tcp| tcp.with_secret(secret.clone())).await).await;
 }
 
@@ -106,7 +106,8 @@ async fn tcp_with_tls() {
             quorate::transport::Tls::name_of(&cluster, node)
         });
         let [certificate, key] = authority.issue(&[&names[0], &names[1]]);
-        quorate::transport::Tls::from_pem(&certificate, &key, &authority.pem()).expect("they fit")
+        quorate::transport::Tls::from_pem(&certificate, &key, &authority.pem())
+            .expect("the certificate and the key match")
     };
     let certificates = [1, 2, 3].map(|node| certificate(NodeId(node)));
     let secure = |node: NodeId, tcp: Tcp| tcp.with_tls(&certificates[node.0 as usize - 1]);

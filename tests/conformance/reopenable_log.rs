@@ -62,7 +62,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// Counts 1 operation. Returns false once the power has failed.
-    fn operate(&mut self) -> bool {
+    fn count_operation(&mut self) -> bool {
         match &mut self.power {
             None => true,
             Some(0) => false,
@@ -138,7 +138,7 @@ impl ReopenableLog {
             let batch = self.flawed(batch);
             self.memory.submit(WriteSeq(1), batch.clone())?;
             let mut disk = lock(&self.disk);
-            if !disk.operate() && self.flaw != Flaw::AcknowledgesEarly {
+            if !disk.count_operation() && self.flaw != Flaw::AcknowledgesEarly {
                 self.failed = self.flaw != Flaw::ContinuesAfterFailure;
                 return Err(StorageError::Poisoned);
             }
@@ -204,9 +204,9 @@ impl LogStorage for ReopenableLog {
         if self.waiting.is_empty() {
             return self.memory.poll_durable(cx).map(|report| report.map(|_| self.newest));
         }
-        let held = if late { self.waiting.pop() } else { None };
+        let unwritten = if late { self.waiting.pop() } else { None };
         let written = self.write();
-        self.waiting.extend(held);
+        self.waiting.extend(unwritten);
         if late {
             let reported = self.newest;
             let batch = self.waiting[0].clone();

@@ -217,7 +217,7 @@ fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
     let mut cluster = quiescent_cluster::<E>(5, 60);
     let busy: Vec<u32> = (1..=60).filter(|group| cluster.leader(*group) != Some(NodeId(3))).take(2).collect();
     let before = generations(&cluster);
-    let work = |cluster: &mut Cluster<E>, duration| {
+    let write_to_busy_groups = |cluster: &mut Cluster<E>, duration| {
         let end = cluster.simulation.now() + duration;
         while cluster.simulation.now() < end {
             for group in &busy {
@@ -229,11 +229,11 @@ fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
     };
     // Wakes the groups first by a read on each group, then by the crash of a host that leads a third of them.
     let reads: Vec<_> = (1..=60).map(|group| cluster.read(2, group, ReadLevel::Linearizable)).collect();
-    work(&mut cluster, TIMEOUT / 2);
+    write_to_busy_groups(&mut cluster, TIMEOUT / 2);
     assert!(reads.iter().all(|read| read.take() == Some(Ok(()))));
     assert_eq!(generations(&cluster), before);
     cluster.simulation.crash(3);
-    work(&mut cluster, 2 * TIMEOUT);
+    write_to_busy_groups(&mut cluster, 2 * TIMEOUT);
     let after = generations(&cluster);
     assert!(
         before.iter().all(|(group, at)| (after[group] == *at) == (at.node != NodeId(3))),

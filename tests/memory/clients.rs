@@ -22,27 +22,29 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, assert_within, config, held_bytes, most_held, write,
+    BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, allocated_bytes, assert_within, config,
+    peak_allocated, write,
 };
 
 const KIB: usize = 1 << 10;
 const CLIENTS: usize = 16;
 /// The size of each of the listener's 2 budgets, for requests and for responses.
-const PORT_BYTES: usize = 4 * MIB;
+const LISTENER_BUDGET_BYTES: usize = 4 * MIB;
 const REQUEST_BYTES: usize = 256 * KIB;
-const ANSWER_BYTES: usize = MIB;
+const RESPONSE_BYTES: usize = MIB;
 /// The allowance per connection outside the budgets: the start of its next request, and the tasks of its requests in flight.
 const CONNECTION_BYTES: usize = 128 * KIB;
-const LIMIT_BYTES: usize = BUDGETS_BYTES + CONSTANT_BYTES + 2 * PORT_BYTES + CLIENTS * CONNECTION_BYTES;
+const LIMIT_BYTES: usize =
+    BUDGETS_BYTES + CONSTANT_BYTES + 2 * LISTENER_BUDGET_BYTES + CLIENTS * CONNECTION_BYTES;
 /// A number of queries whose responses together far exceed the memory limit.
 const QUERIES: usize = 128;
 const NEVER: Duration = Duration::from_secs(3600);
-const HELLO: &[u8] = b"qrclnt01\x07weights";
+const HANDSHAKE: &[u8] = b"qrclnt01\x07weights";
 
 /// The number of executed queries. Only 1 test runs at a time.
 static ANSWERED: AtomicUsize = AtomicUsize::new(0);
 /// The peak heap use, sampled at each query. A node executes many queries in a row, and no other task can sample meanwhile.
-static MOST_HELD: AtomicUsize = AtomicUsize::new(0);
+static PEAK_ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 impl Queryable for Weight {
     type Query = Raw;
@@ -50,8 +52,8 @@ impl Queryable for Weight {
 
     fn query(&self, _: Raw) -> Raw {
         ANSWERED.fetch_add(1, Relaxed);
-        MOST_HELD.fetch_max(held_bytes(), Relaxed);
-        Raw(vec![0; ANSWER_BYTES].into())
+        PEAK_ALLOCATED.fetch_max(allocated_bytes(), Relaxed);
+        Raw(vec![0; RESPONSE_BYTES].into())
     }
 }
 
@@ -77,7 +79,7 @@ impl Queryable for Verbose {
 
     fn query(&self, query: Raw) -> Raw {
         drop(Weight::default().query(query));
-        Raw(vec![0; ANSWER_BYTES + 1].into())
+        Raw(vec![0; RESPONSE_BYTES + 1].into())
     }
 }
 
@@ -99,7 +101,9 @@ impl<S: Queryable + Default> Member<S> {
             .engine::<E>()
             .config(config().request_deadline(NEVER));
         let node = node.start().unwrap();
-        let port = ClientListenerConfig::default().bytes_max(PORT_BYTES).answers_bytes_max(PORT_BYTES);
+        let port = ClientListenerConfig::default()
+            .bytes_max(LISTENER_BUDGET_BYTES)
+            .answers_bytes_max(LISTENER_BUDGET_BYTES);
         let port = port.idle_max(client_timeout).frame_max(client_timeout).open("127.0.0.1:0", node.clone());
         ANSWERED.store(0, Relaxed);
         Self { port: port.await.unwrap(), node, _dir: dir }
@@ -113,7 +117,7 @@ impl Member {
         let config = ClientConfig::default().deadline(Duration::from_secs(120));
         let client = Client::<Weight>::with_config(members, config);
         let Raw(answer) = client.query(&Raw(vec![0; MIB - 64].into())).await.unwrap();
-        assert_eq!(answer.len(), ANSWER_BYTES);
+        assert_eq!(answer.len(), RESPONSE_BYTES);
     }
 }
 
@@ -147,20 +151,20 @@ async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough:
         // On a loaded machine a client may pause within a request, and the listener then disconnects the client.
         loop {
             let mut stream = TcpStream::connect(address).await.unwrap();
-            let _ = stream.write_all(HELLO).await;
+            let _ = stream.write_all(HANDSHAKE).await;
             while stream.write_all(requests).await.is_ok() {
                 sent.fetch_add(requests.len(), Relaxed);
             }
         }
     };
-    MOST_HELD.store(0, Relaxed);
-    let most = most_held(async {
+    PEAK_ALLOCATED.store(0, Relaxed);
+    let peak = peak_allocated(async {
         tokio::select! {
             _ = join_all((0..CLIENTS).map(|_| send())) => {}
             _ = enough => {}
         }
     });
-    most.await.max(MOST_HELD.load(Relaxed))
+    peak.await.max(PEAK_ALLOCATED.load(Relaxed))
 }
 
 /// Waits up to 120 s for `is_true`. Returns false on timeout.
@@ -171,26 +175,26 @@ async fn until(is_true: impl Fn() -> bool) -> bool {
 /// The allowance for queues and tables of the node and the runtime, which keep their grown capacity.
 const KEPT_BYTES: usize = 256 * KIB;
 
-async fn until_all_is_given_back(before: usize) {
-    let held = || held_bytes().saturating_sub(before);
-    assert!(until(|| held() < KEPT_BYTES).await, "{} bytes are not given back", held());
-    println!("afterwards: {} KiB", held() >> 10);
+async fn assert_memory_is_released(before: usize) {
+    let allocated = || allocated_bytes().saturating_sub(before);
+    assert!(until(|| allocated() < KEPT_BYTES).await, "{} bytes are not given back", allocated());
+    println!("afterwards: {} KiB", allocated() >> 10);
 }
 
 async fn requests_without_majority_stay_within_budget<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let member = <Member>::start::<E>(3, NEVER).await;
     let (requests, sent) = (query(REQUEST_BYTES), AtomicUsize::new(0));
-    let before = held_bytes();
+    let before = allocated_bytes();
     let nothing_more_is_taken = async {
         let mut last = 0;
-        while last < PORT_BYTES / 4 || sent.load(Relaxed) > last {
+        while last < LISTENER_BUDGET_BYTES / 4 || sent.load(Relaxed) > last {
             last = sent.load(Relaxed);
             sleep(Duration::from_millis(500)).await;
         }
     };
-    let most = flood(member.port.local_addr(), &requests, &sent, nothing_more_is_taken).await;
-    assert_within("requests without a majority", most.saturating_sub(before), LIMIT_BYTES);
+    let peak = flood(member.port.local_addr(), &requests, &sent, nothing_more_is_taken).await;
+    assert_within("requests without a majority", peak.saturating_sub(before), LIMIT_BYTES);
     member.node.shutdown().await;
 }
 
@@ -201,12 +205,12 @@ async fn unread_responses_stay_within_budget<E: Engine>() {
     let large = [command(&member.node, REQUEST_BYTES).await, query(REQUEST_BYTES)].concat();
     // Many small queries are in flight at once, and are executed together.
     let small = query(1).repeat(QUERIES / 4);
-    let before = held_bytes();
+    let before = allocated_bytes();
     for (what, requests) in [("large requests", &large), ("small requests", &small)] {
         ANSWERED.store(0, Relaxed);
         let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "{what} hang") };
-        let most = flood(member.port.local_addr(), requests, &AtomicUsize::new(0), enough).await;
-        assert_within(&format!("{what}, and unread answers"), most.saturating_sub(before), LIMIT_BYTES);
+        let peak = flood(member.port.local_addr(), requests, &AtomicUsize::new(0), enough).await;
+        assert_within(&format!("{what}, and unread answers"), peak.saturating_sub(before), LIMIT_BYTES);
     }
     assert_eq!(member.node.read(|weight| weight.0 > REQUEST_BYTES).await, Ok(true));
     member.serves_a_new_client().await;
@@ -217,20 +221,20 @@ async fn large_responses_of_one_entry_stay_within_budget<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let member = Member::<Verbose>::start::<E>(1, NEVER).await;
     let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1))).await.concat();
-    let before = held_bytes();
+    let before = allocated_bytes();
     let enough = async { assert!(until(|| ANSWERED.load(Relaxed) >= QUERIES).await, "the commands hang") };
-    let most = flood(member.port.local_addr(), &commands, &AtomicUsize::new(0), enough).await;
-    assert_within("large answers to commands", most.saturating_sub(before), LIMIT_BYTES);
+    let peak = flood(member.port.local_addr(), &commands, &AtomicUsize::new(0), enough).await;
+    assert_within("large answers to commands", peak.saturating_sub(before), LIMIT_BYTES);
     member.node.shutdown().await;
 }
 
 /// Opens connections that stall before the handshake, after the handshake, within a request, or with unread responses.
 async fn halted_clients(address: SocketAddr) -> Vec<TcpStream> {
-    let half = [HELLO, &query(REQUEST_BYTES)[..32 * KIB]].concat();
-    let unread = [HELLO, &query(1).repeat(QUERIES / CLIENTS)].concat();
+    let partial_request = [HANDSHAKE, &query(REQUEST_BYTES)[..32 * KIB]].concat();
+    let unread = [HANDSHAKE, &query(1).repeat(QUERIES / CLIENTS)].concat();
     let mut clients = Vec::new();
     while ANSWERED.load(Relaxed) < QUERIES {
-        for prefix in [&[], HELLO, &half, &unread] {
+        for prefix in [&[], HANDSHAKE, &partial_request, &unread] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             // On a loaded machine the listener may have closed the connection already.
             let _ = stream.write_all(prefix).await;
@@ -247,12 +251,12 @@ async fn vanished_clients_release_their_memory<E: Engine>() {
     for (closes, client_timeout) in [(true, NEVER), (false, Duration::from_secs(1))] {
         let member = <Member>::start::<E>(1, client_timeout).await;
         write(&member.node, 1).await;
-        let before = held_bytes();
+        let before = allocated_bytes();
         let mut clients = halted_clients(member.port.local_addr()).await;
         if closes {
             clients.clear();
         }
-        until_all_is_given_back(before).await;
+        assert_memory_is_released(before).await;
         member.serves_a_new_client().await;
         member.node.shutdown().await;
     }

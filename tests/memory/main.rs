@@ -78,17 +78,17 @@ async fn cluster<E: Engine>(dir: &Path) -> Vec<Node<Weight>> {
 }
 
 /// Returns the bytes that the process has currently allocated.
-fn held_bytes() -> usize {
+fn allocated_bytes() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
 
 /// Runs `work`, and returns the peak heap use in bytes, sampled every 2 ms.
-async fn most_held(work: impl Future<Output = ()>) -> usize {
-    let (most, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
+async fn peak_allocated(work: impl Future<Output = ()>) -> usize {
+    let (peak, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
     let watch = async {
         while !is_done.load(Ordering::Relaxed) {
-            most.fetch_max(held_bytes(), Ordering::Relaxed);
+            peak.fetch_max(allocated_bytes(), Ordering::Relaxed);
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
@@ -97,12 +97,12 @@ async fn most_held(work: impl Future<Output = ()>) -> usize {
         is_done.store(true, Ordering::Relaxed);
     };
     tokio::join!(watch, work);
-    most.into_inner()
+    peak.into_inner()
 }
 
-fn assert_within(what: &str, held: usize, limit: usize) {
-    println!("{what}: {} KiB, of {} that may be", held >> 10, limit >> 10);
-    assert!(held < limit, "{what}: {held} bytes are held, {limit} may be");
+fn assert_within(what: &str, allocated: usize, limit: usize) {
+    println!("{what}: {} KiB, limit {} KiB", allocated >> 10, limit >> 10);
+    assert!(allocated < limit, "{what}: {allocated} bytes are allocated, the limit is {limit}");
 }
 
 async fn write(node: &Node<Weight>, bytes: usize) {
@@ -117,9 +117,9 @@ async fn cluster_under_load_stays_within_budgets<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster::<E>(dir.path()).await;
     write(&nodes[0], 1).await;
-    let before = held_bytes();
-    let check = |what: &str, most: usize| {
-        assert_within(what, most.saturating_sub(before), 3 * (BUDGETS_BYTES + CONSTANT_BYTES));
+    let before = allocated_bytes();
+    let check = |what: &str, peak: usize| {
+        assert_within(what, peak.saturating_sub(before), 3 * (BUDGETS_BYTES + CONSTANT_BYTES));
     };
     let small = async {
         for round in 0..60 {
@@ -128,16 +128,16 @@ async fn cluster_under_load_stays_within_budgets<E: Engine>() {
             assert!(join_all(reads).await.iter().all(Result::is_ok));
         }
     };
-    check("small entries and many reads", most_held(small).await);
+    check("small entries and many reads", peak_allocated(small).await);
     let large = async |nodes: &[Node<Weight>]| {
         // Keep many large values in flight.
         for _ in 0..4 {
             join_all((0..8).map(|at| write(&nodes[at % nodes.len()], MIB - 64))).await;
         }
     };
-    check("large values", most_held(large(&nodes)).await);
+    check("large values", peak_allocated(large(&nodes)).await);
     nodes.pop().unwrap().shutdown().await;
-    check("large values, and a peer that is away", most_held(large(&nodes)).await);
+    check("large values, and a peer that is away", peak_allocated(large(&nodes)).await);
     join_all(nodes.iter().map(Node::shutdown)).await;
 }
 
@@ -198,11 +198,11 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let node =
         lone_node("shelf", BlobStore::default()).storage(FileLog::open(dir.path().join("old")).unwrap());
     let node = node.engine::<E>().config(config()).start().unwrap();
-    while held_bytes() < STATE_BYTES {
+    while allocated_bytes() < STATE_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
     }
-    let (before, path) = (held_bytes(), dir.path().join("backup"));
-    let most = most_held(async {
+    let (before, path) = (allocated_bytes(), dir.path().join("backup"));
+    let peak = peak_allocated(async {
         let (mut backup, moved) = tokio::io::duplex(MIB);
         let mut file = File::create(&path).await.unwrap();
         let back_up = async {
@@ -213,22 +213,25 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
         timeout(Duration::from_secs(60), both).await.expect("the backup and the writes wait for each other");
         file.sync_all().await.unwrap();
     });
-    let held = most.await.saturating_sub(before);
-    println!("backup: {} KiB", held >> 10);
-    assert!(held < BACKUP_BYTES, "{held} bytes are held for a backup");
+    let allocated = peak.await.saturating_sub(before);
+    println!("backup: {} KiB", allocated >> 10);
+    assert!(allocated < BACKUP_BYTES, "{allocated} bytes are held for a backup");
     node.shutdown().await;
     drop(node);
 
-    let (before, new) = (held_bytes(), FileLog::open(dir.path().join("new")).unwrap());
-    let most = most_held(async {
+    let (before, new) = (allocated_bytes(), FileLog::open(dir.path().join("new")).unwrap());
+    let peak = peak_allocated(async {
         let new_cluster = NewCluster { name: "shelf-2".to_owned(), members: vec![NodeId(1)] };
         let (file, to) = (File::open(&path).await.unwrap(), (NodeId(1), new));
         let restored = restore_backup::<E, _>("shelf", file, &new_cluster, to, BlobStore::default());
         assert!(restored.await.unwrap().0.len() > STATE_BYTES / MIB / 2);
     });
-    let held = most.await.saturating_sub(before);
-    println!("restore: {} KiB, of which the state has {}", held >> 10, STATE_BYTES >> 10);
-    assert!(held < STATE_BYTES + BACKUP_BYTES, "{held} bytes are held for a state of {STATE_BYTES}");
+    let allocated = peak.await.saturating_sub(before);
+    println!("restore: {} KiB, of which the state has {}", allocated >> 10, STATE_BYTES >> 10);
+    assert!(
+        allocated < STATE_BYTES + BACKUP_BYTES,
+        "{allocated} bytes are held for a state of {STATE_BYTES}"
+    );
 }
 
 macro_rules! on_engine {

@@ -15,7 +15,8 @@ use tests::proxy::{Fault, Wire};
 use tokio::time::timeout;
 
 use crate::{
-    BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, assert_within, config, held_bytes, most_held, write,
+    BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, allocated_bytes, assert_within, config,
+    peak_allocated, write,
 };
 
 const LIMIT_BYTES: usize = 3 * (BUDGETS_BYTES + CONSTANT_BYTES);
@@ -72,13 +73,13 @@ impl Cluster {
     async fn write_within(&self, what: &str, limit_bytes: usize) {
         // A node that buffered everything for the slow member would exceed the limit of the whole cluster.
         let written_bytes = limit_bytes + 8 * MIB;
-        let before = held_bytes();
-        let most = most_held(async {
+        let before = allocated_bytes();
+        let peak = peak_allocated(async {
             for _ in 0..written_bytes / MIB / 4 {
                 join_all((0..4).map(|at| write(&self.nodes[at % 2], MIB - 64))).await;
             }
         });
-        assert_within(what, most.await.saturating_sub(before), limit_bytes);
+        assert_within(what, peak.await.saturating_sub(before), limit_bytes);
     }
 
     async fn stop(&self) {
@@ -114,7 +115,7 @@ async fn cluster_with_hung_peer_disk_stays_within_budgets<E: Engine>() {
     };
     let written = weight(&cluster.nodes[0]).await;
     let caught_up = timeout(Duration::from_secs(240), weight(&cluster.nodes[2])).await;
-    assert!(caught_up.expect("it takes in frames again") >= written);
+    assert!(caught_up.expect("node 3 catches up") >= written);
     cluster.stop().await;
 }
 

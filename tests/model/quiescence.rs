@@ -32,13 +32,13 @@ const MOVES: [Move; 8] = [
     Move::FullResync,
 ];
 
-fn make<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, made: Move) {
+fn execute_move<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Message>, action: Move) {
     let pass = |cluster: &mut Cluster<E>, time| (1..=3).for_each(|id| cluster.advance(id, time));
-    match made {
+    match action {
         Move::Idle => pass(cluster, timing().election_timeout_min * 11 / 20),
         Move::HostHeartbeats(id) => {
             let member = cluster.member_mut(id);
-            let (now, engine) = (member.now, member.engine.as_mut().expect("it runs"));
+            let (now, engine) = (member.now, member.engine.as_mut().expect("the member runs"));
             (1..=3).filter(|other| *other != id).for_each(|other| engine.hear_pulse(NodeId(other), now));
         }
         Move::Wake(id, cut_off) => {
@@ -76,10 +76,10 @@ fn visit<E: Engine>(
 ) -> [usize; 3] {
     let has_rivals = (1..=3).filter(|id| cluster.role(*id) == Role::Leader).count() > 1;
     let mut seen = [1, check_leases(cluster, moves), has_rivals.into()];
-    for made in MOVES.into_iter().filter(|_| left > 0) {
+    for action in MOVES.into_iter().filter(|_| left > 0) {
         let mut after = cluster.clone();
-        make(&mut after, heartbeat, made);
-        moves.push(made);
+        execute_move(&mut after, heartbeat, action);
+        moves.push(action);
         let below = visit(&after, heartbeat, moves, left - 1);
         moves.pop();
         seen.iter_mut().zip(below).for_each(|(all, more)| *all += more);
@@ -92,7 +92,7 @@ pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
     cluster.elect(1);
     cluster.run(timing().election_timeout_max);
     assert!((1..=3).all(|id| cluster.engine(id).may_rest()));
-    let message = cluster.engine(1).heartbeat(NodeId(3)).expect("it leads");
+    let message = cluster.engine(1).heartbeat(NodeId(3)).expect("node 1 is the leader");
     let heartbeat = Packet { from: 1, to: 3, message, entries: Vec::new() };
     let [states, leased, rivals] = visit(&cluster, &heartbeat, &mut Vec::new(), moves);
     println!(

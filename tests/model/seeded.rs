@@ -28,7 +28,7 @@ fn search_finds_ack_before_sync() {
     mutate(Some("raft/ack-before-sync"));
     let found = search(&start, &plan);
     mutate(None);
-    let (invariant, choices) = found.violation.expect("something counted that no disk holds");
+    let (invariant, choices) = found.violation.expect("the leader counts an entry that is not durable");
     println!("{} states, {} choices: {invariant}", found.states, choices.len());
 }
 

@@ -31,19 +31,22 @@ impl StateMachine for Times {
 
 /// A clock whose wall time is ahead by an adjustable number of milliseconds.
 #[derive(Clone, Default)]
-struct SkewedClock(SystemClock, Arc<AtomicI64>);
+struct SkewedClock {
+    system: SystemClock,
+    ahead_ms: Arc<AtomicI64>,
+}
 
 impl Clock for SkewedClock {
     fn now(&self) -> Time {
-        self.0.now()
+        self.system.now()
     }
 
     fn wall(&self) -> LogTime {
-        LogTime(self.0.wall().0.saturating_add_signed(self.1.load(Ordering::Relaxed)))
+        LogTime(self.system.wall().0.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed)))
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        self.0.timer()
+        self.system.timer()
     }
 }
 
@@ -78,8 +81,8 @@ impl Cluster {
         self.nodes[0].wait_for_leader().await.unwrap().0 as usize - 1
     }
 
-    fn set(&self, at: usize, ahead_ms: i64) {
-        self.clocks[at].1.store(ahead_ms, Ordering::Relaxed);
+    fn set_skew(&self, at: usize, ahead_ms: i64) {
+        self.clocks[at].ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
     /// Writes through every member, and asserts that the log time is within 9 s of the real time.
@@ -100,9 +103,9 @@ async fn leader_with_wrong_clock_keeps_log_time_correct() {
     let cluster = Cluster::start();
     cluster.write().await;
     for ahead_ms in [-20_000, HOUR, -HOUR, TEN_YEARS, -TEN_YEARS] {
-        cluster.set(cluster.leader().await, ahead_ms);
+        cluster.set_skew(cluster.leader().await, ahead_ms);
         cluster.write().await;
-        (0..3).for_each(|at| cluster.set(at, 0));
+        (0..3).for_each(|at| cluster.set_skew(at, 0));
     }
 }
 
@@ -111,7 +114,7 @@ async fn leader_with_wrong_clock_keeps_log_time_correct() {
 async fn wrong_clock_is_outvoted_from_first_entry() {
     for ahead_ms in [HOUR, -TEN_YEARS] {
         let cluster = Cluster::start();
-        cluster.set(0, ahead_ms);
+        cluster.set_skew(0, ahead_ms);
         cluster.write().await;
     }
 }
@@ -130,11 +133,11 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
         if one_is_gone {
             // Stop the member that the others know to have the median clock.
             let gone = (wrong + 1) % 3;
-            cluster.set(gone, 400);
+            cluster.set_skew(gone, 400);
             tokio::time::sleep(Duration::from_secs(2)).await;
             cluster.nodes[gone].shutdown().await;
         }
-        cluster.set(wrong, HOUR + 500);
+        cluster.set_skew(wrong, HOUR + 500);
         let warns = |node: &Node<Times>| {
             node.status().notes.iter().any(|note| note.contains("wall clock is 3600 s ahead of"))
         };
@@ -156,7 +159,7 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
 #[tokio::test]
 async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), SkewedClock::default());
-    clock.1.store(HOUR, Ordering::Relaxed);
+    clock.ahead_ms.store(HOUR, Ordering::Relaxed);
     let start = || {
         let log = quorate::FileLog::open(dir.path()).unwrap();
         tests::nodes::lone_node("clocks", Times::default()).storage(log).clock(clock.clone()).start().unwrap()
@@ -165,7 +168,7 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let before = node.propose(()).await.unwrap();
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
-    clock.1.store(0, Ordering::Relaxed);
+    clock.ahead_ms.store(0, Ordering::Relaxed);
     let node = start();
     let began = node.propose(()).await.unwrap();
     assert!(began >= before);

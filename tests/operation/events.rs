@@ -26,7 +26,7 @@ use tracing_subscriber::registry::LookupSpan;
 struct Line {
     /// The event's target, which is a module path.
     #[cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only tests of optional features read it"))]
-    by: &'static str,
+    target: &'static str,
     level: Level,
     /// The enclosing spans with their fields, innermost first.
     spans: Vec<String>,
@@ -80,7 +80,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Capture {
         let spans =
             spans.filter_map(|span| span.extensions().get::<Text>().map(|text| text.0.clone())).collect();
         self.0.lock().unwrap().push(Line {
-            by: event.metadata().target(),
+            target: event.metadata().target(),
             level: *event.metadata().level(),
             spans,
             text: text.0,
@@ -131,10 +131,14 @@ async fn one_line_per_event_and_none_per_entry() {
     }
 }
 
-/// Returns the number of lines of `node` that contain `words`.
-fn count_lines(capture: &Capture, node: &Node<Sum>, words: &str) -> usize {
-    let by = format!("node={} ", node.id());
-    capture.info_lines().iter().filter(|line| line.text.contains(words) && line.text.contains(&by)).count()
+/// Returns the number of lines of `node` that contain `fragment`.
+fn count_lines(capture: &Capture, node: &Node<Sum>, fragment: &str) -> usize {
+    let node_field = format!("node={} ", node.id());
+    capture
+        .info_lines()
+        .iter()
+        .filter(|line| line.text.contains(fragment) && line.text.contains(&node_field))
+        .count()
 }
 
 #[tokio::test]
@@ -186,9 +190,9 @@ async fn every_line_names_its_cluster() {
         lone_node(cluster, Sum(0)).start().unwrap().propose(1).await.unwrap();
     }
     for cluster in ["north", "south"] {
-        let named = format!("cluster={cluster} ");
-        let of_it = |line: &Line| line.spans.iter().any(|span| span.contains(&named));
-        assert!(capture.info_lines().iter().any(of_it), "{:?}", capture.info_lines());
+        let cluster_field = format!("cluster={cluster} ");
+        let names_cluster = |line: &Line| line.spans.iter().any(|span| span.contains(&cluster_field));
+        assert!(capture.info_lines().iter().any(names_cluster), "{:?}", capture.info_lines());
     }
     for line in capture.lines() {
         assert!(
@@ -209,7 +213,7 @@ struct Talkative {
 mod logged_u64 {
     use serde::{Deserialize, Deserializer, Serializer};
 
-    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
     pub(super) fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
         tracing::info!("is written");
         to.serialize_u64(*number)
@@ -271,16 +275,22 @@ async fn lines_from_other_threads_name_their_node() {
             node.take_snapshot().await.unwrap();
         }
     }
-    let whose = |id| places.map(|(cluster, _)| vec![format!("node id={id} cluster={cluster} ")]);
-    let (joined, all) = (BTreeSet::from(whose(2)), BTreeSet::from_iter([whose(1), whose(2)].concat()));
-    let who = |words: &str| -> BTreeSet<_> {
-        let lines = capture.info_lines().into_iter().filter(|line| line.text == format!("message={words} "));
+    let spans_of = |id| places.map(|(cluster, _)| vec![format!("node id={id} cluster={cluster} ")]);
+    let (joined, all) =
+        (BTreeSet::from(spans_of(2)), BTreeSet::from_iter([spans_of(1), spans_of(2)].concat()));
+    let spans_with_message = |fragment: &str| -> BTreeSet<_> {
+        let lines =
+            capture.info_lines().into_iter().filter(|line| line.text == format!("message={fragment} "));
         lines.map(|line| line.spans).collect()
     };
-    assert_eq!(who("applies"), all);
-    assert_eq!(who("is written"), all);
-    assert!(who("is read").is_superset(&joined), "the node that joined was sent a snapshot");
-    assert!(who("is read").is_subset(&all), "no other node reads: {:?}", who("is read"));
+    assert_eq!(spans_with_message("applies"), all);
+    assert_eq!(spans_with_message("is written"), all);
+    assert!(spans_with_message("is read").is_superset(&joined), "the node that joined was sent a snapshot");
+    assert!(
+        spans_with_message("is read").is_subset(&all),
+        "no other node reads: {:?}",
+        spans_with_message("is read")
+    );
 }
 
 #[cfg(feature = "file")]
@@ -310,7 +320,7 @@ async fn storage_warnings_name_their_node() {
     }
     let mut info_lines = capture.info_lines();
     // The capture also has the lines of other tests, whose storage logs no warnings.
-    info_lines.retain(|line| line.by.contains("storage_file") && line.level <= Level::WARN);
+    info_lines.retain(|line| line.target.contains("storage_file") && line.level <= Level::WARN);
     assert!(!info_lines.is_empty(), "at least 1 line is logged");
     for line in info_lines {
         assert_eq!(line.spans, ["node id=1 cluster=files "], "the line does not name its node: {line:?}");
@@ -337,29 +347,31 @@ async fn transport_names_its_node_and_logs_refusal_once() {
             builder.transport(listener.with_peers(id, &peers)).engine::<selected::Selected>().start().unwrap()
         })
         .collect();
-    let of = |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
+    let is_from_node =
+        |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
     // Returns the refused peer of each refusal that node `id` has logged.
     let refusals = |id| {
-        let info_lines = capture.info_lines().into_iter().filter(|line| of(line, id)).map(|line| line.text);
+        let info_lines =
+            capture.info_lines().into_iter().filter(|line| is_from_node(line, id)).map(|line| line.text);
         let ends = info_lines.filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));
         ends.map(|(text, end)| text[end - "node 1".len()..end].to_owned()).collect::<Vec<_>>()
     };
-    let calls = |id| {
+    let retries = |id| {
         let calls = capture.lines().into_iter().filter(|line| line.text.contains("still refused"));
-        calls.filter(|line| of(line, id)).count()
+        calls.filter(|line| is_from_node(line, id)).count()
     };
-    tests::wait_while(|| [1, 2].iter().any(|id| refusals(*id).is_empty() || calls(*id) < 3)).await;
+    tests::wait_while(|| [1, 2].iter().any(|id| refusals(*id).is_empty() || retries(*id) < 3)).await;
     for id in [1, 2] {
-        let (mut info_lines, all) = (refusals(id), refusals(id).len());
-        info_lines.sort();
-        info_lines.dedup();
-        assert_eq!(info_lines.len(), all, "a refusal is logged twice: {:?}", capture.info_lines());
+        let (mut distinct, all) = (refusals(id), refusals(id).len());
+        distinct.sort();
+        distinct.dedup();
+        assert_eq!(distinct.len(), all, "a refusal is logged twice: {:?}", capture.info_lines());
     }
-    let lines = capture.lines().into_iter().filter(|line| line.by.contains("transport_tcp"));
+    let lines = capture.lines().into_iter().filter(|line| line.target.contains("transport_tcp"));
     let lines: Vec<Line> = lines.collect();
     assert!(lines.iter().any(|line| line.level <= Level::INFO), "at least 1 line is logged: {lines:?}");
     for line in lines {
-        assert!((1..=3).any(|id| of(&line, id)), "the line does not name its node: {line:?}");
+        assert!((1..=3).any(|id| is_from_node(&line, id)), "the line does not name its node: {line:?}");
     }
     drop(nodes);
 }
@@ -386,19 +398,19 @@ async fn client_without_leader_logs_reason() {
         Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), client_config);
     client.execute(&1).await.unwrap_err();
     let info_lines = capture.info_lines();
-    let why = info_lines
+    let reasons = info_lines
         .iter()
         .filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
-    assert_eq!(why.count(), 1, "{info_lines:?}");
+    assert_eq!(reasons.count(), 1, "{info_lines:?}");
 }
 
 #[tokio::test]
 async fn new_log_without_named_engine_logs_default() {
     let (capture, _guard) = Capture::of_this_thread();
-    let info_lines =
+    let line_count =
         || capture.info_lines().iter().filter(|line| line.text.contains("no engine was named")).count();
     let _named = lone_node("named", Sum(0)).start().unwrap();
-    assert_eq!(info_lines(), 0);
+    assert_eq!(line_count(), 0);
     let _unnamed = lone_node("unnamed", Sum(0)).engine::<AutoEngine>().start().unwrap();
-    assert_eq!(info_lines(), 1, "{:?}", capture.info_lines());
+    assert_eq!(line_count(), 1, "{:?}", capture.info_lines());
 }

@@ -63,7 +63,7 @@ async fn reported_metrics_match_documentation() {
     // A snapshot of the recorder resets all counters, so each check needs a new request.
     assert!(total(&snapshotter, "quorate_proposals_total") >= 1);
     a.propose(1).await.unwrap();
-    assert!(total(&snapshotter, "quorate_writes_total") >= 2, "a majority wrote it");
+    assert!(total(&snapshotter, "quorate_writes_total") >= 2, "a majority wrote the entry");
     a.propose(1).await.unwrap();
     assert!(total(&snapshotter, "quorate_frames_received_total") >= 2, "members exchanged frames");
     b.read(|sum| sum.0).await.unwrap();
@@ -79,12 +79,12 @@ async fn reported_metrics_match_documentation() {
 
 /// A recorder that counts the increments by 0 of each counter. Some exporters drop counters that are not updated.
 #[derive(Default)]
-struct Touches(Mutex<Vec<(Key, Arc<Touched>)>>);
+struct RefreshRecorder(Mutex<Vec<(Key, Arc<RefreshCount>)>>);
 
 #[derive(Default)]
-struct Touched(AtomicU64);
+struct RefreshCount(AtomicU64);
 
-impl CounterFn for Touched {
+impl CounterFn for RefreshCount {
     fn increment(&self, by: u64) {
         self.0.fetch_add(u64::from(by == 0), Relaxed);
     }
@@ -92,7 +92,7 @@ impl CounterFn for Touched {
     fn absolute(&self, _: u64) {}
 }
 
-impl Recorder for Touches {
+impl Recorder for RefreshRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -100,9 +100,9 @@ impl Recorder for Touches {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        let touched = Arc::new(Touched::default());
-        self.0.lock().unwrap().push((key.clone(), touched.clone()));
-        Counter::from_arc(touched)
+        let refreshes = Arc::new(RefreshCount::default());
+        self.0.lock().unwrap().push((key.clone(), refreshes.clone()));
+        Counter::from_arc(refreshes)
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
@@ -118,18 +118,18 @@ impl Recorder for Touches {
 #[tokio::test(start_paused = true)]
 async fn idle_node_refreshes_every_counter() {
     const MINUTES: u64 = 5;
-    let touches = Touches::default();
-    let _recorder = set_default_local_recorder(&touches);
+    let recorder = RefreshRecorder::default();
+    let _recorder = set_default_local_recorder(&recorder);
     let node = lone_node("quiet", Sum::default()).clock(VirtualClock::begin());
     let node = node.config(NodeConfig::default().apply_on(Some(ApplyOn::Inline))).start().unwrap();
     for _ in 0..MINUTES {
         sleep(Duration::from_secs(61)).await;
         node.read(|_| ()).await.unwrap();
     }
-    let counters = touches.0.lock().unwrap();
+    let counters = recorder.0.lock().unwrap();
     assert!(counters.len() > 10, "there are {}", counters.len());
-    for (key, touched) in &*counters {
-        assert!(touched.0.load(Relaxed) >= MINUTES, "{key:?} is not refreshed, so exporters would drop it");
+    for (key, refreshes) in &*counters {
+        assert!(refreshes.0.load(Relaxed) >= MINUTES, "{key:?} is not refreshed, so exporters would drop it");
     }
 }
 

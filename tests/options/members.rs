@@ -82,7 +82,7 @@ impl<'a, E: Engine> Cluster<'a, E> {
             .engine_options(self.engine.clone())
             .config(self.options.clone().apply_on(Some(ApplyOn::Inline)).seed(Some(id)));
         let node = if id > INITIAL_MEMBERS { builder.join().start() } else { builder.start() };
-        self.nodes.push(node.map_err(|error| format!("it does not start: {error}"))?);
+        self.nodes.push(node.map_err(|error| format!("the node does not start: {error}"))?);
         Ok(())
     }
 
@@ -247,5 +247,5 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: NodeConfig, engine: E::Options) -> String {
     let node = tests::nodes::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);
-    node.config(options).start().map_or_else(|error| error.to_string(), |_| "it starts".to_owned())
+    node.config(options).start().map_or_else(|error| error.to_string(), |_| "the node starts".to_owned())
 }

@@ -61,11 +61,11 @@ const SEGMENT_BYTES_MAX: u128 = 1 << 20;
 /// Returns the values to test for an option. Durations are tested only at their maximum, because no machine reliably meets a timeout of
 /// 1 ms on real sockets.
 fn ends_of(option: &str, range: &RangeInclusive<u128>) -> Vec<u128> {
-    let [least, next, most] = ends(option, range);
+    let [minimum, next, maximum] = ends(option, range);
     match (option, *range.start()) {
-        ("segment_bytes", _) => vec![least, next, SEGMENT_BYTES_MAX],
-        (_, MILLISECOND) => vec![most],
-        _ => vec![least, next, most],
+        ("segment_bytes", _) => vec![minimum, next, SEGMENT_BYTES_MAX],
+        (_, MILLISECOND) => vec![maximum],
+        _ => vec![minimum, next, maximum],
     }
 }
 
@@ -103,14 +103,14 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
         let log =
             FileLog::open_in_with_config(io_counter.directory(&dir.path().join(id.to_string())), configs.log);
         let builder = Node::builder("options", id, 1..=MEMBERS, ByteCounter::default())
-            .storage(log.map_err(|error| format!("its log does not open: {error}"))?)
+            .storage(log.map_err(|error| format!("the log does not open: {error}"))?)
             .transport(io_counter.transport(listener.with_peers(id, &peers).with_config(configs.tcp.clone())))
             .engine::<E>()
             .config(config.clone().election_timeout_max(ms(500)));
         nodes.push(match builder.start() {
             Ok(node) => node,
             Err(error) if error.to_string().contains("frame") => return Ok(()),
-            Err(error) => return Err(format!("it does not start: {error}")),
+            Err(error) => return Err(format!("the node does not start: {error}")),
         });
     }
     let ports = nodes.iter().map(|node| configs.port.clone().open("127.0.0.1:0", node.clone()));
@@ -190,7 +190,7 @@ fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
         let configs = Configs { tcp, log, port, client };
         let _permit = permits.acquire().await;
         let ended = timeout(TIMEOUT, check_cluster::<E>(&configs)).await;
-        let problem = ended.unwrap_or_else(|_| Err("it never ends".to_owned())).err()?;
+        let problem = ended.unwrap_or_else(|_| Err("the check times out".to_owned())).err()?;
         Some(format!("{of_client}, {of_member}: {problem}; with {configs:?}"))
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -12,33 +12,33 @@ pub(crate) type Choose<'a> = &'a mut dyn FnMut(&'static str, RangeInclusive<u128
 /// The cap on heartbeat intervals and election timeouts. With an election timeout of a year, no client would be served for a year.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-pub(crate) const ENDS: [&str; 3] = ["least", "least but one", "most"];
+pub(crate) const ENDS: [&str; 3] = ["minimum", "minimum plus 1", "maximum"];
 
 /// Returns the minimum, the minimum plus 1 (0 often means "never"), and the maximum. [`WAIT_MAX`] caps the timing options.
 pub(crate) fn ends(option: &str, range: &RangeInclusive<u128>) -> [u128; 3] {
     let is_wait = ["heartbeat", "election_timeout_min", "election_timeout_max"].contains(&option);
-    let most = if is_wait { WAIT_MAX.as_nanos().min(*range.end()) } else { *range.end() };
-    [*range.start(), range.start() + 1, most]
+    let maximum = if is_wait { WAIT_MAX.as_nanos().min(*range.end()) } else { *range.end() };
+    [*range.start(), range.start() + 1, maximum]
 }
 
 pub(crate) fn drawn(random: &mut Random, option: &str, range: &RangeInclusive<u128>) -> u128 {
-    let [least, _, most] = ends(option, range);
+    let [minimum, _, maximum] = ends(option, range);
     match random.below(4) {
-        0 => least,
-        1 => most,
+        0 => minimum,
+        1 => maximum,
         // Each order of magnitude is equally likely.
         _ => {
-            let bits = u128::BITS - (most - least).leading_zeros();
+            let bits = u128::BITS - (maximum - minimum).leading_zeros();
             let upto = 1_u128.checked_shl(random.below(u64::from(bits) + 1) as u32).unwrap_or(u128::MAX);
-            least + u128::from(random.below(u64::MAX)) % upto.min(most - least).max(1)
+            minimum + u128::from(random.below(u64::MAX)) % upto.min(maximum - minimum).max(1)
         }
     }
 }
 
-/// Returns the names of the ranged options that `of` passes to its callback.
-pub(crate) fn names(of: &mut dyn FnMut(Choose<'_>)) -> BTreeSet<&'static str> {
+/// Returns the names of the ranged options that `list_options` passes to its callback.
+pub(crate) fn names(list_options: &mut dyn FnMut(Choose<'_>)) -> BTreeSet<&'static str> {
     let mut names = BTreeSet::new();
-    of(&mut |option, _| {
+    list_options(&mut |option, _| {
         names.insert(option);
         None
     });

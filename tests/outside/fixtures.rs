@@ -9,9 +9,9 @@ use std::process::{Command, Output};
 /// A file lock serializes the calls, so that no call reads a `Cargo.lock` that another is writing.
 fn cargo(package: &str, arguments: &[&str]) -> Output {
     let directory = fixture(package);
-    let lock_file =
-        File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("fixtures.lock")).expect("a file of ours");
-    lock_file.lock().expect("it can be locked");
+    let lock_file = File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("fixtures.lock"))
+        .expect("the lock file can be created");
+    lock_file.lock().expect("the file can be locked");
     fs::copy(tests::root().join("Cargo.lock"), directory.join("Cargo.lock"))
         .expect("the lock file can be copied");
     let target =
@@ -83,7 +83,7 @@ fn library_of_mistakes_compiles() {
 fn external_broken_storage_fails_with_promise_name() {
     let output = cargo("broken_storage", &["test", "--quiet", "--lib"]);
     let output_text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "it passes:\n{output_text}");
+    assert!(!output.status.success(), "the broken storage passes:\n{output_text}");
     assert!(
         output_text.contains("LogStorage promise ") && output_text.contains("(Durable)"),
         "{output_text}"

@@ -13,22 +13,23 @@ use quorate::transport::{ConnectionState, Frame, PeerConnection};
 use crate::pair::kind;
 use crate::trio::Trio;
 
+// Frame kinds; see `docs/wire-format.md`.
 const VERSION: u8 = 11;
 const MEMBERS_WANTED: u8 = 16;
 const MEMBERS: u8 = 17;
 
-/// Advances node 4, which waits to be added, to second `at`. Returns the kinds of its outgoing frames, and its actions.
-fn advance_fourth<E: Engine>(trio: &mut Trio<E>, at: u64) -> (Vec<u8>, Vec<Action>) {
+/// Advances node 4, which waits to be added, to the time `second`. Returns the kinds of its outgoing frames, and its actions.
+fn advance_fourth<E: Engine>(trio: &mut Trio<E>, second: u64) -> (Vec<u8>, Vec<Action>) {
     let replica = trio.replica_mut(4);
-    replica.advance(Time::ZERO + Duration::from_secs(at), LogTime::ZERO);
+    replica.advance(Time::ZERO + Duration::from_secs(second), LogTime::ZERO);
     let out = std::mem::take(replica.outputs());
     (out.frames.iter().map(|sent| kind(&sent.frame)).collect(), out.actions)
 }
 
-fn receive_from_node_2<E: Engine>(trio: &mut Trio<E>, at: u64, kind: u8, contents: &[u8]) {
+fn receive_from_node_2<E: Engine>(trio: &mut Trio<E>, second: u64, kind: u8, contents: &[u8]) {
     let head = [&[kind][..], &2_u128.to_le_bytes(), contents].concat();
     let frame = Frame { head: head.into(), body: Bytes::new() };
-    trio.replica_mut(4).receive(Time::ZERO + Duration::from_secs(at), NodeId(2), frame);
+    trio.replica_mut(4).receive(Time::ZERO + Duration::from_secs(second), NodeId(2), frame);
 }
 
 /// The new node first waits for the member's version, because a member of the first release cannot decode the address request. Such a
@@ -40,15 +41,15 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     let (address, calls, refusal) = ("two:7000".into(), true, None);
     let two = PeerConnection { peer: NodeId(2), address, reach: ConnectionState::Open, calls, refusal };
     trio.replica_mut(4).connections_changed(Time::ZERO + Duration::from_secs(2), &[two]);
-    for at in [2, 10, 20] {
-        assert_eq!(advance_fourth(&mut trio, at).0, [VERSION], "{}: until the member responds", E::NAME);
+    for second in [2, 10, 20] {
+        assert_eq!(advance_fourth(&mut trio, second).0, [VERSION], "{}: until the member responds", E::NAME);
     }
     receive_from_node_2(&mut trio, 21, VERSION, &[b"version of node:", &[2][..], &[0; 16]].concat());
     assert_eq!(advance_fourth(&mut trio, 21).0, [MEMBERS_WANTED], "{}", E::NAME);
 
-    let places = [(1, "one:7000"), (2, "elsewhere:7000"), (4, "four:7000")];
+    let addresses = [(1, "one:7000"), (2, "elsewhere:7000"), (4, "four:7000")];
     let members = Membership::of_voters([1, 2, 3, 4].map(NodeId)).unwrap();
-    let members = places
+    let members = addresses
         .into_iter()
         .fold(members, |members, (node, address)| members.with_address(NodeId(node), address).unwrap());
     receive_from_node_2(&mut trio, 22, MEMBERS, &members.encode());
@@ -56,18 +57,18 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     assert_eq!(
         dialled,
         [Action::SetAddress(NodeId(1), Some("one:7000".to_owned()))],
-        "2 is reached, 3 is nowhere, 4 is itself"
+        "node 2 is connected, node 3 has no address, and node 4 is the local node"
     );
 }
 
 type Addresses = [&'static str; 3];
 
-/// Reports to all 3 nodes that they were started with the addresses `at`, and are connected to each other there.
-fn connect_at<E: Engine>(trio: &mut Trio<E>, at: Addresses) {
+/// Reports to all 3 nodes that they were started with the addresses `addresses`, and are connected to each other there.
+fn connect_at<E: Engine>(trio: &mut Trio<E>, addresses: Addresses) {
     for id in 1..=3 {
         let others = (1..=3).filter(|other| *other != id).map(|other| PeerConnection {
             peer: NodeId(other),
-            address: at[other as usize - 1].into(),
+            address: addresses[other as usize - 1].into(),
             reach: ConnectionState::Open,
             calls: true,
             refusal: None,
@@ -77,14 +78,14 @@ fn connect_at<E: Engine>(trio: &mut Trio<E>, at: Addresses) {
             trio.report_unreachable(id, other.peer.0);
         }
         let replica = trio.replica_mut(id);
-        replica.advertise(Some(at[id as usize - 1].to_owned()));
+        replica.advertise(Some(addresses[id as usize - 1].to_owned()));
         replica.connections_changed(Time::ZERO, &[]);
         replica.connections_changed(Time::ZERO, &others);
     }
 }
 
 /// Waits until the cluster is idle. Returns the member addresses on which all logs agree, and the index of the last membership entry.
-fn logged<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
+fn logged_addresses<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     let written = |trio: &Trio<E>| {
         let entries = trio.disk(1).entries(Index(u64::MAX));
         entries.filter(|entry| entry.kind == EntryKind::Membership).map(|entry| entry.index).last()
@@ -92,7 +93,7 @@ fn logged<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     trio.pass(Duration::from_secs(10));
     let last = written(trio);
     trio.pass(Duration::from_secs(40));
-    assert_eq!(written(trio), last, "{}: an idle cluster writes nothing of them", E::NAME);
+    assert_eq!(written(trio), last, "{}: an idle cluster writes no membership entry", E::NAME);
     let contents = |id: u64| {
         let members = trio.replica(id).engine().membership();
         (1..=3).map(|node| members.address(NodeId(node)).unwrap_or_default().to_owned()).collect::<Vec<_>>()
@@ -114,55 +115,65 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
     const ANNOUNCED: Addresses = ["one:7000", "new:7000", "three:7000"];
     const CHANGED: Addresses = ["two:7000", "one:7000", "three:7000"];
     let mut trio = Trio::<E>::new(2200);
-    assert_eq!(logged(&mut trio).0, ["", "", ""]);
+    assert_eq!(logged_addresses(&mut trio).0, ["", "", ""]);
     connect_at(&mut trio, FIRST);
-    let (known, written) = logged(&mut trio);
-    assert_eq!(known, FIRST, "{}: as they were started", E::NAME);
+    let (known, written) = logged_addresses(&mut trio);
+    assert_eq!(known, FIRST, "{}: the log has the configured addresses", E::NAME);
     connect_at(&mut trio, FIRST);
-    assert_eq!(logged(&mut trio), (known, written), "{}: once", E::NAME);
+    assert_eq!(
+        logged_addresses(&mut trio),
+        (known, written),
+        "{}: unchanged addresses are not written again",
+        E::NAME
+    );
 
     let node = NodeId(2);
-    for asked in [1, 2, 3] {
-        trio.execute(asked, AdminRequest::SetAddress { node, address: "new:7000".to_owned() });
+    for receiver in [1, 2, 3] {
+        trio.execute(receiver, AdminRequest::SetAddress { node, address: "new:7000".to_owned() });
     }
     for _ in 0..3 {
-        assert_eq!(logged(&mut trio).0, ANNOUNCED, "{}", E::NAME);
+        assert_eq!(logged_addresses(&mut trio).0, ANNOUNCED, "{}", E::NAME);
         (1..=3).for_each(|id| trio.replica_mut(id).take_snapshot(1));
         trio.pass(Duration::from_secs(1));
         restart_all(&mut trio);
         trio.pass(Duration::from_secs(10));
         connect_at(&mut trio, FIRST);
     }
-    let before = logged(&mut trio);
-    assert_eq!(before.0, ANNOUNCED, "{}: it is restarted, and has not moved yet", E::NAME);
+    let before = logged_addresses(&mut trio);
+    assert_eq!(before.0, ANNOUNCED, "{}: node 2 has restarted, but has not moved yet", E::NAME);
     connect_at(&mut trio, ANNOUNCED);
-    assert_eq!(logged(&mut trio).0, ANNOUNCED);
+    assert_eq!(logged_addresses(&mut trio).0, ANNOUNCED);
     // Node 2 has reached the announced address, so its later reports count as new moves.
     connect_at(&mut trio, FIRST);
-    assert_eq!(logged(&mut trio).0, FIRST, "{}: the move back needs no admin request", E::NAME);
+    assert_eq!(logged_addresses(&mut trio).0, FIRST, "{}: the move back needs no admin request", E::NAME);
     // Nodes 1 and 2 swap addresses.
     connect_at(&mut trio, CHANGED);
-    assert_eq!(logged(&mut trio).0, CHANGED, "{}", E::NAME);
+    assert_eq!(logged_addresses(&mut trio).0, CHANGED, "{}", E::NAME);
 }
 
 /// A member of the first release reports no version.
 pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     let mut trio = Trio::<E>::new(2300);
-    let (_, written) = logged(&mut trio);
-    let at = ["one:7000", "two:7000", "three:7000"];
+    let (_, written) = logged_addresses(&mut trio);
+    let addresses = ["one:7000", "two:7000", "three:7000"];
     trio.with_copies(VERSION, 0, |trio| {
-        connect_at(trio, at);
-        assert_eq!(logged(trio), (vec![String::new(); 3], written), "{}", E::NAME);
+        connect_at(trio, addresses);
+        assert_eq!(logged_addresses(trio), (vec![String::new(); 3], written), "{}", E::NAME);
     });
-    connect_at(&mut trio, at);
-    assert_eq!(logged(&mut trio).0, at, "{}: it was upgraded", E::NAME);
+    connect_at(&mut trio, addresses);
+    assert_eq!(
+        logged_addresses(&mut trio).0,
+        addresses,
+        "{}: addresses are logged once all versions are known",
+        E::NAME
+    );
 }
 
 /// A proxy or NAT shows 2 members under 1 address. Connections to one of these members would reach the other.
 pub(crate) fn shared_address_is_logged_for_one_member_only<E: Engine>() {
     let mut trio = Trio::<E>::new(2400);
     connect_at(&mut trio, ["one:7000", "one:7000", "three:7000"]);
-    let mut known = logged(&mut trio).0;
+    let mut known = logged_addresses(&mut trio).0;
     known.sort();
     assert_eq!(known, ["", "one:7000", "three:7000"], "{}", E::NAME);
 }

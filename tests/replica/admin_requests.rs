@@ -9,6 +9,7 @@ use quorate::{Error, NodeId};
 use crate::pair::Pair;
 use crate::trio::{STEP, Trio};
 
+// Frame kinds; see `docs/wire-format.md`.
 const ADMIN_REQUEST: u8 = 8;
 const ADMIN_RESPONSE: u8 = 9;
 /// The time for a retry: 1 election timeout to detect the lost frame, plus a margin to complete the request.
@@ -23,7 +24,7 @@ fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Pair<E> {
     let mut pair = Pair::<E>::elected();
     pair.follower.administer(pair.now, add(4), 1);
     let lost = pair.hold_back(|pair| pair.run(8), NodeId(to), kind);
-    assert_eq!(lost.len(), 1, "there was something to lose");
+    assert_eq!(lost.len(), 1, "exactly 1 frame was dropped");
     assert!(pair.administered.is_empty());
     pair
 }
@@ -90,28 +91,31 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         let mut trio = Trio::<E>::new(1000);
         trio.decide(1, 1);
         let leader = trio.leader_of(1);
-        let gone = if is_leader_gone { leader } else { leader % 3 + 1 };
-        let [stays, other] = [gone % 3 + 1, (gone + 1) % 3 + 1];
-        trio.connect(&[stays, other]);
+        let failed_node = if is_leader_gone { leader } else { leader % 3 + 1 };
+        let [remaining, other] = [failed_node % 3 + 1, (failed_node + 1) % 3 + 1];
+        trio.connect(&[remaining, other]);
         trio.pass(Duration::from_secs(if is_leader_gone { 0 } else { 2 }));
-        while [0, gone].contains(&trio.leader_of(stays)) {
+        while [0, failed_node].contains(&trio.leader_of(remaining)) {
             trio.pass(STEP); // ask the new leader before it knows which members respond
         }
-        trio.ask(stays, remove(other));
+        trio.ask(remaining, remove(other));
         trio.pass(Duration::from_secs(10));
         let Some(Err(Error::Refused { reason })) = trio.last_administered() else {
             panic!("{}: {:?}", E::NAME, trio.last_administered());
         };
-        assert!(reason.contains(&format!("node {gone} does not answer")), "{reason}");
-        assert!(reason.contains(&format!("start node {gone} first, or remove it instead")), "{reason}");
-        trio.decide(stays, 2);
+        assert!(reason.contains(&format!("node {failed_node} does not answer")), "{reason}");
+        assert!(
+            reason.contains(&format!("start node {failed_node} first, or remove it instead")),
+            "{reason}"
+        );
+        trio.decide(remaining, 2);
         // A forced removal completes once the missing node is back, unless the leader has changed by then.
-        trio.force(stays, remove(other));
+        trio.force(remaining, remove(other));
         trio.pass(STEP);
         trio.connect(&[1, 2, 3]);
         trio.pass(Duration::from_secs(10));
         match trio.last_administered() {
-            Some(Ok(())) => assert!(!trio.replica(stays).engine().membership().contains(NodeId(other))),
+            Some(Ok(())) => assert!(!trio.replica(remaining).engine().membership().contains(NodeId(other))),
             end => assert!(matches!(end, Some(Err(Error::OutcomeUnknown { .. }))), "{}: {end:?}", E::NAME),
         }
     }

@@ -28,9 +28,9 @@ fn running_ahead() -> NodeConfig {
 pub(crate) fn apply_by_default_waits_for_local_disk<E: Engine>() {
     let (mut trio, at) = stalled::<E>(NodeConfig::default());
     assert!(!trio.is_answered(2) && !trio.applied(at).contains(&2), "{}", E::NAME);
-    trio.stall(0);
+    trio.resume_disks();
     trio.pass(MOMENT);
-    assert!(trio.is_answered(2), "{}: not even afterwards", E::NAME);
+    assert!(trio.is_answered(2), "{}: no response after the stall ended", E::NAME);
 }
 
 pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
@@ -38,7 +38,7 @@ pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
     assert!(trio.is_answered(2), "{}", E::NAME);
     // The restarted node loses its unwritten entries, and receives them again from its peers.
     let disk = trio.disk(at).clone();
-    trio.stall(0);
+    trio.resume_disks();
     trio.start(at, disk);
     trio.decide(at, 3);
     // Ignore the entry in which the members agree on a version.
@@ -53,7 +53,7 @@ pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
     trio.propose(at, 3);
     trio.pass(MOMENT);
     assert!(!trio.is_answered(3), "{}: a snapshot is due, and waits for the disk", E::NAME);
-    trio.stall(0);
+    trio.resume_disks();
     trio.pass(MOMENT);
     assert!(trio.is_answered(3), "{}", E::NAME);
 }

@@ -12,6 +12,9 @@ use quorate::{Error, NodeId};
 
 use crate::pair::{Pair, mark, member};
 
+/// The frame kind of the leader's response to a follower's read.
+const READ_RESPONSE: u8 = 5;
+
 /// The node stopped after it stored a snapshot from the leader, and before its log recorded the snapshot.
 pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
     let replica = member::<E>(2, 3, Some(mark(100)));
@@ -31,7 +34,7 @@ pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
     let mut pair = Pair::<E>::elected();
     pair.follower.read(pair.now, 7);
     let before = pair.leader.standing().commit;
-    let late = pair.hold_back(|pair| pair.run(8), NodeId(2), 5);
+    let late = pair.hold_back(|pair| pair.run(8), NodeId(2), READ_RESPONSE);
     let late = late.into_iter().next().expect("the leader answers the read");
 
     pair.restart_follower();
@@ -41,33 +44,33 @@ pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
     pair.follower.applied(before);
     pair.reads.clear();
     pair.follower.read(pair.now, 8);
-    let own = pair.hold_back(|pair| pair.run(8), NodeId(2), 5);
+    let current_response = pair.hold_back(|pair| pair.run(8), NodeId(2), READ_RESPONSE);
     pair.deliver_to_follower(late);
     assert!(pair.reads.is_empty(), "answered, though {commit} was committed before it was asked");
-    own.into_iter().for_each(|frame| pair.deliver_to_follower(frame));
+    current_response.into_iter().for_each(|frame| pair.deliver_to_follower(frame));
     pair.apply_all();
     pair.run(8);
-    assert_eq!(pair.reads, [8], "its own answer does");
+    assert_eq!(pair.reads, [8], "the response to the new read confirms it");
 }
 
 /// A command is encoded once: the log write refers to the buffer of the received frame.
 pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
-    const OF_THE_ENGINE: u8 = 1;
+    const ENGINE_MESSAGE: u8 = 1;
     let mut pair = Pair::<E>::elected();
     pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 10]), 1);
     // Without a leader, a prepare phase precedes the entries.
     let entries = (0..4).find_map(|_| {
-        let frames = pair.hold_back(|pair| pair.run(1), NodeId(2), OF_THE_ENGINE);
+        let frames = pair.hold_back(|pair| pair.run(1), NodeId(2), ENGINE_MESSAGE);
         let (entries, others): (Vec<_>, Vec<_>) =
             frames.into_iter().partition(|frame| !frame.body.is_empty());
         others.into_iter().for_each(|frame| pair.deliver_to_follower(frame));
         entries.into_iter().next()
     });
     let frame = entries.expect("entries are on their way");
-    let held = frame.body.clone();
+    let frame_body = frame.body.clone();
     pair.follower.receive(pair.now, NodeId(1), frame);
     pair.follower.advance(pair.now, LogTime::ZERO);
-    let (_, batch) = pair.follower.outputs().write.take().expect("they are written");
+    let (_, batch) = pair.follower.outputs().write.take().expect("the entries are written");
     let bodies: Vec<_> = batch
         .ops()
         .iter()
@@ -75,7 +78,11 @@ pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
         .collect();
     assert!(bodies.iter().any(|body| body.len() > 1 << 10));
     for body in bodies {
-        assert!(held.as_ptr_range().contains(&body.as_ptr()), "a copy of {} bytes was made", body.len());
+        assert!(
+            frame_body.as_ptr_range().contains(&body.as_ptr()),
+            "a copy of {} bytes was made",
+            body.len()
+        );
     }
 }
 
@@ -110,9 +117,9 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
 /// The proposal reaches the replica after its deadline.
 pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    let (asked, before) = (pair.now, pair.leader.standing().last);
+    let (proposed_at, before) = (pair.now, pair.leader.standing().last);
     pair.pass(Duration::from_secs(6));
-    pair.leader.propose(asked, Bytes::from_static(b"w"), 1);
+    pair.leader.propose(proposed_at, Bytes::from_static(b"w"), 1);
     pair.run(8);
     assert!(matches!(pair.failed[..], [(1, Error::NoLeader { .. })]), "{:?}", pair.failed);
     assert_eq!(pair.leader.standing().last, before);
@@ -125,11 +132,11 @@ pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
         pair.leader.propose(pair.now, Bytes::from(vec![7; 1 << 20]), ticket);
         pair.run(8);
     }
-    let handed = |work: &&ApplyWork<u8>| matches!(work, ApplyWork::Entry { .. });
-    let handed = pair.applying.iter().filter(handed).count();
+    let queued = |work: &&ApplyWork<u8>| matches!(work, ApplyWork::Entry { .. });
+    let queued = pair.applying.iter().filter(queued).count();
     assert!(
-        (1..=18).contains(&handed),
-        "{handed} entries of 1 MiB wait for the state machine, which may have 16 MiB"
+        (1..=18).contains(&queued),
+        "{queued} entries of 1 MiB wait for the state machine, which may have 16 MiB"
     );
     assert!(pair.leader.cached_bytes() <= 65 << 20, "{} bytes are cached", pair.leader.cached_bytes());
     assert!(pair.leader.standing().commit >= Index(100));
@@ -140,14 +147,14 @@ pub(crate) fn hung_state_machine_keeps_memory_within_budgets<E: Engine>() {
 /// A full disk is reported before a write fails, so commands that are not in the log yet are refused without effect, on any node.
 /// The test drops the leadership transfer request.
 pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
-    const OF_THE_ENGINE: u8 = 1;
+    const ENGINE_MESSAGE: u8 = 1;
     let mut pair = Pair::<E>::elected();
     pair.write(1);
     let before = pair.leader.standing().last;
     pair.leader.set_room(DiskSpace::Scarce);
     pair.leader.propose(pair.now, Bytes::from_static(b"here"), 2);
     pair.follower.propose(pair.now, Bytes::from_static(b"there"), 3);
-    pair.hold_back(|pair| pair.run(8), NodeId(2), OF_THE_ENGINE);
+    pair.hold_back(|pair| pair.run(8), NodeId(2), ENGINE_MESSAGE);
     assert_eq!(pair.failed, [(2, Error::StorageFull), (3, Error::StorageFull)]);
     assert!(!Error::StorageFull.may_have_happened());
     assert_eq!(pair.leader.standing().last, before, "nothing new is in the log");

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::trio::{HANDSHAKE, STEP, Trio};
 
+// Frame kinds; see `docs/wire-format.md`.
 const FORWARD: u8 = 2;
 const FORWARD_REFUSED: u8 = 3;
 /// A duration longer than the request timeout.
@@ -21,9 +22,9 @@ const LONG: Duration = Duration::from_secs(8);
 
 /// A state machine that counts how often each command was applied.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Tally(BTreeMap<u8, usize>);
+struct Occurrences(BTreeMap<u8, usize>);
 
-impl StateMachine for Tally {
+impl StateMachine for Occurrences {
     type Command = u8;
     type Response = usize;
 
@@ -37,10 +38,10 @@ impl StateMachine for Tally {
 }
 
 /// Replays each node's log. Returns how often each node applied `command`, and the last opened session.
-fn effects<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<SessionId>) {
+fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<SessionId>) {
     let mut session = None;
     let counts = [1, 2, 3].map(|id| {
-        let mut applier = Applier::new(Tally::default(), Membership::default());
+        let mut applier = Applier::new(Occurrences::default(), Membership::default());
         for entry in trio.disk(id).entries(trio.replica(id).applied_index()) {
             let opened = |reply| {
                 if let Reply::Session(Ok(SessionAnswer::Opened(id))) = reply {
@@ -60,7 +61,7 @@ fn led<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
     assert_eq!(trio.replica(leader).standing().role, Role::Leader);
     trio.propose_in_session(leader, SessionOp::Open { idle_max_ms: 3_600_000 }, 0, 2);
     trio.pass(Duration::from_secs(1));
-    let session = effects(&trio, 1).1.expect("a session is open");
+    let session = replay_logs(&trio, 1).1.expect("a session is open");
     (trio, leader, leader % 3 + 1, session)
 }
 
@@ -71,7 +72,7 @@ pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
         trio.pass(LONG);
     });
     assert!(repeated > 0 && trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
-    assert_eq!(effects(&trio, 7).0, [1; 3], "{}", E::NAME);
+    assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
 /// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence number on 2 nodes apply it once.
@@ -80,13 +81,13 @@ fn assert_retry_applies_once<E: Engine>(mut trio: Trio<E>, follower: u64, op: Se
     assert!(matches!(ended, Some(Error::OutcomeUnknown { .. })), "{}: {ended:?}", E::NAME);
     trio.connect(&[1, 2, 3]);
     trio.pass(LONG);
-    assert_eq!(effects(&trio, 7).0, [before; 3], "{}: the node does not retry on its own", E::NAME);
+    assert_eq!(replay_logs(&trio, 7).0, [before; 3], "{}: the node does not retry on its own", E::NAME);
     for (id, ticket) in [(follower, 8), (follower % 3 + 1, 9)] {
         trio.propose_in_session(id, op, 7, ticket);
         trio.pass(LONG);
         assert!(trio.is_answered(ticket), "{}: {:?}", E::NAME, trio.failure(ticket));
     }
-    assert_eq!(effects(&trio, 7).0, [1; 3], "{}", E::NAME);
+    assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
 pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
@@ -119,14 +120,18 @@ pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
             trio.pass(Duration::from_millis(20));
         }
         trio.connect(&[1, 2, 3]);
-        assert_eq!(trio.replica(follower).standing().leader, Some(NodeId(leader)), "it does not know yet");
+        assert_eq!(
+            trio.replica(follower).standing().leader,
+            Some(NodeId(leader)),
+            "the follower does not know that the leader stepped down"
+        );
         let refusals = trio.with_copies(FORWARD_REFUSED, copies, |trio| {
             trio.propose(follower, 7);
             trio.pass(LONG);
         });
         assert!(refusals > 0, "{}: nothing was refused", E::NAME);
         let count = usize::from(trio.is_answered(7));
-        assert_eq!(effects(&trio, 7).0, [count; 3], "{}: {:?}", E::NAME, trio.failure(7));
+        assert_eq!(replay_logs(&trio, 7).0, [count; 3], "{}: {:?}", E::NAME, trio.failure(7));
         assert!(count == 1 || trio.failure(7).is_some(), "{}: the client got no answer", E::NAME);
     }
 }
@@ -207,13 +212,13 @@ pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
     while trio.replica(leader).engine().membership().contains(NodeId(follower)) {
         trio.pass(STEP);
     }
-    assert_eq!(trio.leader_of(follower), leader, "{}: it does not know yet", E::NAME);
+    assert_eq!(trio.leader_of(follower), leader, "{}: the follower does not know of its removal", E::NAME);
     let refused = trio.with_copies(FORWARD_REFUSED, 1, |trio| {
         trio.propose(follower, 7);
         trio.pass(Duration::from_secs(1));
     });
     assert!(refused > 0, "{}: {:?}", E::NAME, trio.failure(7));
-    assert_eq!(effects(&trio, 7).0, [0; 3], "{}", E::NAME);
+    assert_eq!(replay_logs(&trio, 7).0, [0; 3], "{}", E::NAME);
 }
 
 /// The leader drops the other messages of a store that has not passed the handshake.
@@ -236,5 +241,5 @@ pub(crate) fn proposal_that_overtakes_the_handshake_is_retried<E: Engine>() {
     assert!(lost > 0 && !trio.is_answered(7));
     trio.pass(LONG);
     assert!(trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
-    assert_eq!(effects(&trio, 7).0, [1; 3], "{}", E::NAME);
+    assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }

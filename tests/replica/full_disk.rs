@@ -19,8 +19,8 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
     pair.follower.set_room(DiskSpace::Spent);
     pair.leader.propose(pair.now, Bytes::from_static(b"meanwhile"), 2);
     pair.pass(Duration::from_secs(5));
-    let standing = pair.follower.standing();
-    assert_eq!((standing.role, standing.leader, standing.last), (Role::Follower, Some(NodeId(1)), before));
+    let status = pair.follower.standing();
+    assert_eq!((status.role, status.leader, status.last), (Role::Follower, Some(NodeId(1)), before));
     assert_eq!(pair.leader.standing().last, before.next());
     pair.follower.set_room(DiskSpace::Scarce);
     pair.pass(Duration::from_secs(1));

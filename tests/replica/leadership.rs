@@ -12,13 +12,13 @@ use crate::trio::Trio;
 /// No time passes, so no election timeout expires.
 pub(crate) fn stopping_leader_transfers_leadership<E: Engine>() {
     let mut pair = Pair::<E>::elected();
-    let led = pair.leader.standing().generation;
+    let generation = pair.leader.standing().generation;
     pair.leader.hand_over(pair.now);
-    assert!(!pair.leader.is_quiet(), "it waits for its successor");
+    assert!(!pair.leader.is_quiet(), "the leader waits for its successor");
     pair.run(20);
     assert_eq!(pair.follower.standing().role, Role::Leader);
     assert!(pair.leader.is_quiet());
-    assert_eq!(pair.leader.why_leadership_ended(pair.now, led), "it transferred leadership");
+    assert_eq!(pair.leader.why_leadership_ended(pair.now, generation), "it transferred leadership");
 }
 
 /// No proposal waits for a heartbeat, on any member and in any phase of the transfer.
@@ -38,13 +38,13 @@ pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() 
     }
 }
 
-/// Applies `trouble` to the leader of 3 nodes, waits until the leader steps down, and returns the cause that it reports.
-fn step_down_cause<E: Engine>(trouble: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
+/// Applies `inject_fault` to the leader of 3 nodes, waits until the leader steps down, and returns the cause that it reports.
+fn step_down_cause<E: Engine>(inject_fault: impl FnOnce(&mut Trio<E>, u64)) -> &'static str {
     let (mut trio, leader) = Trio::<E>::led();
-    let led = trio.replica(leader).standing().generation;
-    trouble(&mut trio, leader);
+    let generation = trio.replica(leader).standing().generation;
+    inject_fault(&mut trio, leader);
     trio.pass_until(|trio| trio.replica(leader).standing().role != Role::Leader);
-    trio.replica(leader).why_leadership_ended(trio.now, led)
+    trio.replica(leader).why_leadership_ended(trio.now, generation)
 }
 
 pub(crate) fn leader_stepping_down_reports_disk_or_quorum<E: Engine>() {

@@ -34,7 +34,7 @@ fn pending_acknowledgement_is_dropped_in_new_term() {
     let term = round(&trio);
     trio.pass_until(|trio| round(trio) > term);
     let receivers = trio.end_stall();
-    assert!(!receivers.contains(&leader), "it acknowledges to the leader of a term that is over");
+    assert!(!receivers.contains(&leader), "the follower acknowledges to the leader of an old term");
 }
 
 /// Within the same term, the acknowledgement is sent once the write is durable.

@@ -60,8 +60,8 @@ pub(crate) struct Pair<E: Engine> {
     /// The number of forwarded proposals.
     pub(crate) forwards: usize,
     /// The receiver and the kind of the frames that are held back.
-    holding: Option<(NodeId, u8)>,
-    held: Vec<Frame>,
+    held_back_filter: Option<(NodeId, u8)>,
+    held_back_frames: Vec<Frame>,
 }
 
 const FORWARD: u8 = 2;
@@ -84,8 +84,8 @@ impl<E: Engine> Pair<E> {
             snapshots: Vec::new(),
             applying: Vec::new(),
             forwards: 0,
-            holding: None,
-            held: Vec::new(),
+            held_back_filter: None,
+            held_back_frames: Vec::new(),
         };
         for _ in 0..20 {
             pair.step(LEADER, pair.now);
@@ -124,10 +124,10 @@ impl<E: Engine> Pair<E> {
 
     /// Runs `during`, and holds back and returns the frames of `kind` to node `to`.
     pub(crate) fn hold_back(&mut self, during: impl FnOnce(&mut Self), to: NodeId, kind: u8) -> Vec<Frame> {
-        self.holding = Some((to, kind));
+        self.held_back_filter = Some((to, kind));
         during(self);
-        self.holding = None;
-        std::mem::take(&mut self.held)
+        self.held_back_filter = None;
+        std::mem::take(&mut self.held_back_frames)
     }
 
     pub(crate) fn restart_follower(&mut self) {
@@ -181,8 +181,8 @@ impl<E: Engine> Pair<E> {
         for OutgoingFrame { to, frame, .. } in frames {
             let kind = kind(&frame);
             self.forwards += usize::from(kind == FORWARD);
-            if self.holding == Some((to, kind)) {
-                self.held.push(frame);
+            if self.held_back_filter == Some((to, kind)) {
+                self.held_back_frames.push(frame);
             } else if to != NodeId(3) && !self.is_partitioned && !(self.drops_incoming && to == NodeId(1)) {
                 let now = self.now;
                 self.member(to).receive(now, from, frame);

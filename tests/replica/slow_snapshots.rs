@@ -15,44 +15,48 @@ fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     let mut trio =
         Trio::<E>::with_config(0, NodeConfig::default().snapshot_every_entries(20).keep_bytes(1000));
     trio.decide(1, 1);
-    let at = trio.leader_of(1).max(1);
-    let behind = at % 3 + 1;
-    trio.connect(&[at, behind % 3 + 1]);
-    write(&mut trio, at, 200);
+    let writer = trio.leader_of(1).max(1);
+    let behind = writer % 3 + 1;
+    trio.connect(&[writer, behind % 3 + 1]);
+    write(&mut trio, writer, 200);
     trio.slow_down_snapshots(Duration::from_secs(1));
     trio.connect(&[1, 2, 3]);
-    (trio, at, behind)
+    (trio, writer, behind)
 }
 
-/// Proposes `count` commands at node `at`, 1 per step.
-fn write<E: Engine>(trio: &mut Trio<E>, at: u64, count: usize) {
+/// Proposes `count` commands at node `writer`, 1 per step.
+fn write<E: Engine>(trio: &mut Trio<E>, writer: u64, count: usize) {
     for _ in 0..count {
-        trio.propose(at, 2);
+        trio.propose(writer, 2);
         trio.pass(STEP);
     }
 }
 
 pub(crate) fn follower_on_slow_link_catches_up_under_load<E: Engine>() {
-    let (mut trio, at, behind) = with_one_behind::<E>();
-    write(&mut trio, at, 1000);
-    let [there, here] = [at, behind].map(|id| trio.applied(id).len());
+    let (mut trio, writer, behind) = with_one_behind::<E>();
+    write(&mut trio, writer, 1000);
+    let [writer_applied, lagging_applied] = [writer, behind].map(|id| trio.applied(id).len());
     let restored = trio.replica(behind).restored;
-    assert!(there > 1000 && there - here < 20, "{}: {here} of {there}, {restored} snapshots", E::NAME);
+    assert!(
+        writer_applied > 1000 && writer_applied - lagging_applied < 20,
+        "{}: {lagging_applied} of {writer_applied}, {restored} snapshots",
+        E::NAME
+    );
     assert_eq!(restored, 1, "{}", E::NAME);
 }
 
 pub(crate) fn retained_log_is_released_on_catch_up_or_full_disk<E: Engine>() {
     for is_full in [false, true] {
-        let (mut trio, at, _) = with_one_behind::<E>();
-        write(&mut trio, at, 100);
-        let kept = |trio: &Trio<E>| trio.disk(at).entries(Index(u64::MAX)).count();
-        assert!(kept(&trio) >= 80, "{}: {} are kept", E::NAME, kept(&trio));
+        let (mut trio, writer, _) = with_one_behind::<E>();
+        write(&mut trio, writer, 100);
+        let retained = |trio: &Trio<E>| trio.disk(writer).entries(Index(u64::MAX)).count();
+        assert!(retained(&trio) >= 80, "{}: {} are kept", E::NAME, retained(&trio));
         if is_full {
-            trio.replica_mut(at).set_room(DiskSpace::Scarce);
+            trio.replica_mut(writer).set_room(DiskSpace::Scarce);
             trio.pass(STEP);
         } else {
             trio.pass(Duration::from_secs(60));
         }
-        assert!(kept(&trio) <= 50, "{}: {} are kept, full: {is_full}", E::NAME, kept(&trio));
+        assert!(retained(&trio) <= 50, "{}: {} are kept, full: {is_full}", E::NAME, retained(&trio));
     }
 }

@@ -29,7 +29,11 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
     let first = last_entry_passed(&pair);
     pair.leader.take_snapshot(1);
     pair.run(8);
-    assert_eq!((snapshots_requested(&pair), &pair.snapshots[..]), (1, &[][..]), "it is being taken");
+    assert_eq!(
+        (snapshots_requested(&pair), &pair.snapshots[..]),
+        (1, &[][..]),
+        "the snapshot is in progress"
+    );
     // Request snapshots again after another write. Only 1 snapshot runs at a time, and the first does not cover that write.
     pair.write(0);
     let second = last_entry_passed(&pair);
@@ -43,7 +47,7 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
     assert_eq!((snapshots_requested(&pair), &pair.snapshots[..]), (2, &[(1, Ok(first))][..]));
     pair.leader.snapshot_taken(pair.now, Ok(mark(second.0)));
     pair.run(8);
-    assert_eq!(pair.snapshots[1..], [(2, Ok(second)), (3, Ok(second))], "one was enough for both");
+    assert_eq!(pair.snapshots[1..], [(2, Ok(second)), (3, Ok(second))], "1 snapshot completes both requests");
     // The newest snapshot covers all entries, so the request completes without a new snapshot.
     pair.leader.take_snapshot(4);
     pair.pass(Duration::from_secs(1));
@@ -62,7 +66,7 @@ pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
     assert_eq!(snapshots_requested(&pair), 1, "no request is pending");
     pair.leader.take_snapshot(2);
     pair.run(8);
-    assert_eq!(snapshots_requested(&pair), 2, "but may ask again");
+    assert_eq!(snapshots_requested(&pair), 2, "a new request starts another snapshot");
     pair.leader.stop("the test stopped it".to_owned());
     pair.run(1);
     assert_eq!(pair.snapshots[1..], [(2, Err(Error::Stopped { cause: "the test stopped it".into() }))]);

@@ -118,14 +118,15 @@ impl<E: Engine> SteppedReplica<E> {
             }
             ApplyWork::Snapshot => {
                 let (index, log) = (self.applied_index(), self.store.log.durable().outline());
-                let generation = log.generation_at(index).expect("the log has all that it holds");
+                let generation =
+                    log.generation_at(index).expect("the durable log has the snapshot's last entry");
                 let mark = SnapshotMark { index, generation, membership: self.engine().membership().clone() };
                 self.store.snapshot = Some((mark.clone(), self.state.clone()));
                 self.replica.snapshot_taken(now, Ok(mark));
             }
             ApplyWork::Restore(mark) => {
                 self.restored += 1;
-                self.state = self.store.snapshot.clone().expect("it was kept").1;
+                self.state = self.store.snapshot.clone().expect("the snapshot was stored").1;
                 self.replica.applied(mark.index);
             }
             ApplyWork::Bootstrapped(_) => {}
@@ -141,7 +142,7 @@ impl<E: Engine> SteppedReplica<E> {
     pub(crate) fn read_chunk(&mut self, now: Time, read: &ChunkRead) {
         // A transfer keeps the snapshot with which it started, even if a newer snapshot is taken.
         if read.index.is_none() {
-            let newest = self.store.snapshot.clone().expect("what is compacted is in a snapshot");
+            let newest = self.store.snapshot.clone().expect("a snapshot covers the compacted entries");
             self.sending.insert(read.to, newest);
         }
         let (mark, state) = &self.sending[&read.to];
@@ -154,13 +155,13 @@ impl<E: Engine> SteppedReplica<E> {
 
     pub(crate) fn write_chunk(&mut self, now: Time, write: ChunkWrite) {
         let ChunkWrite { from, chunk: Chunk { mark, total, offset, bytes }, .. } = write;
-        let held = self.receiving.entry(from).or_default();
-        held.truncate(offset as usize);
-        held.extend_from_slice(&bytes);
-        if (held.len() as u64) < total {
-            return self.replica.chunk_written(from, mark.index, held.len() as u64);
+        let received = self.receiving.entry(from).or_default();
+        received.truncate(offset as usize);
+        received.extend_from_slice(&bytes);
+        if (received.len() as u64) < total {
+            return self.replica.chunk_written(from, mark.index, received.len() as u64);
         }
-        self.store.snapshot = Some((mark.clone(), std::mem::take(held)));
+        self.store.snapshot = Some((mark.clone(), std::mem::take(received)));
         self.replica.snapshot_received(now, from, mark, total);
     }
 }

@@ -46,6 +46,7 @@ pub(crate) struct Trio<E: Engine> {
     failed: BTreeMap<u8, Error>,
     /// The outcomes of the admin requests, in order.
     administered: Vec<Result<(), Error>>,
+    /// The last store ID that was assigned.
     disks: u128,
     /// True if a node may stop without failing the test.
     pub(crate) may_stop: bool,
@@ -57,6 +58,7 @@ pub(crate) struct Trio<E: Engine> {
 const STORE_QUERY: u8 = 10;
 /// The frame kind of the handshake messages, including a verdict on a store.
 pub(crate) const HANDSHAKE: u8 = 11;
+/// The verdict in a handshake message that names the store ID on record for the receiver.
 const KNOWN_BY: u8 = 2;
 /// The interval by which [`Trio::pass`] advances time.
 pub(crate) const STEP: Duration = Duration::from_millis(20);
@@ -114,19 +116,19 @@ impl<E: Engine> Trio<E> {
 
     /// Starts node `id` on `disk`, in place of any earlier node with that ID.
     pub(crate) fn start(&mut self, id: u64, disk: Store) {
-        self.start_given(id, disk, voters(1..=3));
+        self.start_with_members(id, disk, voters(1..=3));
     }
 
     /// Starts node 4, which is not an initial member, on a new disk. The node waits to be added or readmitted.
     pub(crate) fn start_fourth(&mut self, is_substitute: bool) {
         let disk = self.new_disk(is_substitute);
-        self.start_given(4, disk, Membership::default());
+        self.start_with_members(4, disk, Membership::default());
     }
 
     /// Starts node `id` on a new disk with these initial members.
     pub(crate) fn start_among(&mut self, id: u64, initial_members: &[u64]) {
         let disk = self.new_disk(false);
-        self.start_given(id, disk, voters(initial_members.iter().copied()));
+        self.start_with_members(id, disk, voters(initial_members.iter().copied()));
     }
 
     fn new_disk(&mut self, is_substitute: bool) -> Store {
@@ -134,7 +136,7 @@ impl<E: Engine> Trio<E> {
         Store::empty(StoreId(self.disks), is_substitute)
     }
 
-    fn start_given(&mut self, id: u64, disk: Store, initial_members: Membership) {
+    fn start_with_members(&mut self, id: u64, disk: Store, initial_members: Membership) {
         let (now, config, engine) = (self.now, self.config.clone(), E::Options::default());
         self.members.insert(
             id,
@@ -177,7 +179,7 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Lets all disks work again.
-    pub(crate) fn stall_none(&mut self) {
+    pub(crate) fn resume_disks(&mut self) {
         self.stalled = None;
     }
 
@@ -210,8 +212,8 @@ impl<E: Engine> Trio<E> {
 
     /// Delivers a message from node 4, which is not an initial member, confirming that the store of node `id` is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
-        let own = self.disk(id).id.0.to_le_bytes();
-        let head = [&[HANDSHAKE][..], &4_u128.to_le_bytes(), &own, &[KNOWN_BY], &own].concat();
+        let store_id = self.disk(id).id.0.to_le_bytes();
+        let head = [&[HANDSHAKE][..], &4_u128.to_le_bytes(), &store_id, &[KNOWN_BY], &store_id].concat();
         self.arrive(4, id, Frame { head: head.into(), body: Bytes::new() });
     }
 
@@ -297,11 +299,11 @@ impl<E: Engine> Trio<E> {
         while self.now < end {
             self.now = self.now + STEP;
             let now = self.now;
-            let (come, in_flight) =
+            let (due, in_flight) =
                 std::mem::take(&mut self.delayed).into_iter().partition(|(at, ..)| *at <= now);
             self.delayed = in_flight;
-            let come: Vec<_> = come;
-            come.into_iter().for_each(|(_, from, to, frame)| self.arrive(from, to, frame));
+            let due: Vec<_> = due;
+            due.into_iter().for_each(|(_, from, to, frame)| self.arrive(from, to, frame));
             (0..6).for_each(|_| self.round());
         }
     }

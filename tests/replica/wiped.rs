@@ -27,7 +27,7 @@ fn assert_nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
         trio.propose(id, 2);
     }
     trio.pass(LONG);
-    assert!(!trio.is_answered(2), "{}: two that do not know entry 1 have decided", E::NAME);
+    assert!(!trio.is_answered(2), "{}: 2 nodes that lack command 1 have committed", E::NAME);
     trio.connect(&[1, 2, 3]);
     trio.decide(3, 3);
     for id in [2, 3] {
@@ -47,7 +47,7 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     assert!(notes.contains("bring the old disk back, or remove node 1 and add it again"), "{notes}");
     trio.connect(&[1, 2, 3]);
     trio.pass(LONG);
-    assert!(!trio.disk(1).is_bootstrapped(), "{}: it can vote all the same", E::NAME);
+    assert!(!trio.disk(1).is_bootstrapped(), "{}: the wiped node has bootstrapped, and can vote", E::NAME);
     trio.connect(&[1, 3]);
     assert_nothing_is_lost(&mut trio);
 }
@@ -73,7 +73,7 @@ pub(crate) fn initial_member_does_not_bootstrap_with_wiped_peer<E: Engine>() {
     trio.stall(3);
     trio.decide(1, 1);
     trio.start(3, trio.disk(3).clone());
-    trio.stall_none();
+    trio.resume_disks();
     assert!(!trio.disk(3).is_bootstrapped());
     trio.start_on_new_disk(1);
     trio.connect(&[1, 3]);
@@ -154,9 +154,9 @@ pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     trio.connect(&[1, 3]);
     assert_nothing_is_lost(&mut trio);
     trio.pass(LONG);
-    let own = trio.replica(1).identity().store;
+    let new_store = trio.replica(1).identity().store;
     let members = trio.replica(2).engine().membership().clone();
-    assert!(members.store(NodeId(1)) == Some(own) && members.is_voter(NodeId(1)), "{members:?}");
+    assert!(members.store(NodeId(1)) == Some(new_store) && members.is_voter(NodeId(1)), "{members:?}");
     assert_eq!(trio.applied(1), trio.applied(2), "{}", E::NAME);
     trio.connect(&[1, 2]);
     trio.decide(2, 4);
@@ -183,9 +183,12 @@ pub(crate) fn quarantined_node_retries_while_admin_queue_is_full<E: Engine>() {
     assert_eq!(trio.leader_of(leader), leader, "{}: only a leader admits disks", E::NAME);
     trio.connect(&[1, 2, 3]);
     trio.pass(LONG);
-    let own = trio.replica(damaged).identity().store;
+    let new_store = trio.replica(damaged).identity().store;
     let members = trio.replica(leader).engine().membership();
-    assert!(members.store(NodeId(damaged)) == Some(own) && members.is_voter(NodeId(damaged)), "{members:?}");
+    assert!(
+        members.store(NodeId(damaged)) == Some(new_store) && members.is_voter(NodeId(damaged)),
+        "{members:?}"
+    );
 }
 
 /// Only node 4 and a partitioned leader have recorded the new disk of node 4. The next leader lacks that entry, so node 4 must ask again.
@@ -195,7 +198,7 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     trio.decide(1, 1);
     trio.execute(1, AdminRequest::AddLearner { node: NodeId(4), address: String::new() });
     trio.pass(LONG);
-    let leader = trio.replica(1).standing().leader.expect("there is one").0;
+    let leader = trio.replica(1).standing().leader.expect("there is a leader").0;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     trio.start_fourth(true);
     let store = trio.replica(4).identity().store;

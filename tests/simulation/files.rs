@@ -67,7 +67,7 @@ impl Files {
         true
     }
 
-    fn fails_soon(&self, kind: ErrorKind, rng: &mut Random) {
+    fn schedule_error(&self, kind: ErrorKind, rng: &mut Random) {
         let fail_at = Some((self.disk.counts().operations + 1 + rng.below(4), kind));
         self.disk.set_faults(Faults { fail_at, ..Faults::default() });
     }
@@ -83,7 +83,7 @@ impl Medium for Files {
     type Log = FileLog;
 
     fn open(&mut self) -> Result<FileLog, StorageError> {
-        // A copy can be detected only once the log has written its `PLACE` file.
+        // A copy can be detected only once the log has written its `PLACE` file, by which it detects copies of its directory.
         if self.disk.names(DIRECTORY).iter().any(|name| name == "PLACE") {
             self.older = Some(self.disk.copied(self.disk.counts().operations));
         }
@@ -105,8 +105,8 @@ impl Medium for Files {
 
     fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         match fault {
-            DiskFault::Error => self.fails_soon(ErrorKind::Other, rng),
-            DiskFault::Full => self.fails_soon(ErrorKind::StorageFull, rng),
+            DiskFault::Error => self.schedule_error(ErrorKind::Other, rng),
+            DiskFault::Full => self.schedule_error(ErrorKind::StorageFull, rng),
             DiskFault::FailedRead => {
                 self.plan.fail(Operation::Read, 1 + rng.below(4), Failure::Error(ErrorKind::Other));
             }

@@ -38,7 +38,7 @@ fn on_files<E: Engine>(plan: &Plan) -> Report {
 fn finish<E: Engine>(mut run: Run, plan: &Plan, option: &str) -> Report {
     run.go_with::<E>(options::of::<E>(plan)).unwrap_or_else(|failed| {
         panic!(
-            "{plan:?} on {}: {}: {}\nagain, unless it has faults of its own: cargo run --release --example simulate --all-features -- --engine {} --from {} --seeds 1 --steps {}{option}",
+            "{plan:?} on {}: {}: {}\nto reproduce a plan with drawn faults: cargo run --release --example simulate --all-features -- --engine {} --from {} --seeds 1 --steps {}{option}",
             E::NAME, failed.0.property, failed.0.what, E::NAME, plan.seed, plan.steps
         )
     })

@@ -56,7 +56,7 @@ fn run(browser: &mut Browser, recording: &Recording, script: &str) -> Value {
 
 #[test]
 fn page_opens_at_violation_and_escapes_text() {
-    let test = "the_page_opens_at_the_broken_rule_and_text_stays_text";
+    let test = "page_opens_at_violation_and_escapes_text";
     let Some(mut browser) = Browser::start(test) else { return };
     let hostile = "</script><img src=x onerror=alert(1)><!-- & entry #7 \u{2028}";
     let mut recording = Recording::default();
@@ -78,7 +78,7 @@ fn page_opens_at_violation_and_escapes_text() {
 
 #[test]
 fn page_supports_navigation_and_filters() {
-    let Some(mut browser) = Browser::start("a_run_can_be_walked_through_and_filtered") else { return };
+    let Some(mut browser) = Browser::start("page_supports_navigation_and_filters") else { return };
     let (run_, _) = recorded(1, 20_000);
     let recording = run_.recorded.unwrap();
     let count = |kinds: &[Kind]| recording.events().filter(|event| kinds.contains(&event.kind)).count();

@@ -65,8 +65,8 @@ impl Browser {
         let (to, from) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
         let mut browser = Self { process, to, from, calls: 0, session: None, profile };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
-        let whom = json!({ "targetId": target["targetId"], "flatten": true });
-        let session = browser.call("Target.attachToTarget", whom);
+        let attach_parameters = json!({ "targetId": target["targetId"], "flatten": true });
+        let session = browser.call("Target.attachToTarget", attach_parameters);
         browser.session = session["sessionId"].as_str().map(str::to_owned);
         Some(browser)
     }

@@ -11,7 +11,7 @@ pub fn is_probed(server: SocketAddr, client: SocketAddr) -> bool {
     sockets.lines().skip(1).any(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let port = |field: usize| u16::from_str_radix(fields[field].rsplit(':').next()?, 16).ok();
-        let is_it = (port(1), port(2)) == (Some(server.port()), Some(client.port()));
-        is_it && fields[5].starts_with(KEEPALIVE)
+        let is_this_connection = (port(1), port(2)) == (Some(server.port()), Some(client.port()));
+        is_this_connection && fields[5].starts_with(KEEPALIVE)
     })
 }

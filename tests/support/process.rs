@@ -20,7 +20,7 @@ impl Process {
     /// Sends a signal and waits for the process to exit. Returns true if the exit status is success.
     pub fn end_by(mut self, signal: &str) -> bool {
         self.signal(signal);
-        self.0.wait().expect("it ends").success()
+        self.0.wait().expect("the process can be awaited").success()
     }
 }
 

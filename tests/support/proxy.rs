@@ -70,7 +70,7 @@ impl Wire {
     pub fn to(to: SocketAddr) -> Self {
         let listener = net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("an open socket");
-        let address = listener.local_addr().expect("it listens");
+        let address = listener.local_addr().expect("the listener has an address");
         let listener = TcpListener::from_std(listener).expect("a runtime");
         let fault = watch::Sender::new(Fault::None);
         let faults = fault.subscribe();
@@ -78,17 +78,19 @@ impl Wire {
         let counted = Arc::clone(&counts);
         let acceptor = tokio::spawn(async move {
             let mut connections = JoinSet::new();
-            while let Ok((near, _)) = listener.accept().await {
+            while let Ok((dialer, _)) = listener.accept().await {
                 let number = counted.connections.fetch_add(1, Ordering::Relaxed) + 1;
                 let (faults, counted) = (faults.clone(), counted.clone());
                 connections.spawn(async move {
-                    let Ok(mut far) = TcpStream::connect(to).await else { return };
-                    if let Some((bytes, late)) = carry(near, &mut far, faults, &counted).await {
+                    let Ok(mut target) = TcpStream::connect(to).await else { return };
+                    if let Some((bytes, late)) =
+                        forward_both_ways(dialer, &mut target, faults, &counted).await
+                    {
                         sleep(late).await;
                         let is_overtaken = counted.connections.load(Ordering::Relaxed) > number;
                         counted.overtaken.fetch_add(u64::from(is_overtaken), Ordering::Relaxed);
-                        let _ = far.write_all(&bytes).await;
-                        let _until_it_is_closed = far.read_to_end(&mut Vec::new()).await;
+                        let _ = target.write_all(&bytes).await;
+                        let _until_it_is_closed = target.read_to_end(&mut Vec::new()).await;
                     }
                 });
                 while connections.try_join_next().is_some() {}
@@ -126,19 +128,19 @@ impl Drop for Wire {
 
 /// Forwards bytes in both directions until one direction ends. Faults also affect responses (handshakes and pongs).
 /// Returns the bytes that are still in flight, and their delay.
-async fn carry(
-    mut near: TcpStream,
-    far: &mut TcpStream,
+async fn forward_both_ways(
+    mut dialer: TcpStream,
+    target: &mut TcpStream,
     faults: watch::Receiver<Fault>,
     counts: &Counts,
 ) -> Option<(Vec<u8>, Duration)> {
-    let _ = (near.set_nodelay(true), far.set_nodelay(true));
+    let _ = (dialer.set_nodelay(true), target.set_nodelay(true));
     let end = {
-        let (mut near_in, mut near_out) = near.split();
-        let (mut far_in, mut far_out) = far.split();
+        let (mut dialer_in, mut dialer_out) = dialer.split();
+        let (mut target_in, mut target_out) = target.split();
         tokio::select! {
-            end = pump(&mut near_in, &mut far_out, faults.clone(), counts) => end,
-            end = pump(&mut far_in, &mut near_out, faults, counts) => match end {
+            end = pump(&mut dialer_in, &mut target_out, faults.clone(), counts) => end,
+            end = pump(&mut target_in, &mut dialer_out, faults, counts) => match end {
                 End::Late(..) => End::Closed, // the dialing node's connection is closed
                 end => end,
             },
@@ -148,7 +150,7 @@ async fn carry(
         End::Closed => None,
         End::Reset => {
             // With a linger time of 0, closing sends a TCP reset.
-            let _ = (near.set_zero_linger(), far.set_zero_linger());
+            let _ = (dialer.set_zero_linger(), target.set_zero_linger());
             None
         }
         End::Late(bytes, late) => Some((bytes, late)),

@@ -32,7 +32,11 @@ impl VirtualClock {
     }
 }
 
-struct VirtualTimer(Instant, Option<(Time, Pin<Box<Sleep>>)>);
+struct VirtualTimer {
+    begun: Instant,
+    /// The current deadline, and the sleep that ends at it.
+    pending: Option<(Time, Pin<Box<Sleep>>)>,
+}
 
 impl Clock for VirtualClock {
     fn now(&self) -> Time {
@@ -46,7 +50,7 @@ impl Clock for VirtualClock {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(VirtualTimer(self.begun, None))
+        Box::new(VirtualTimer { begun: self.begun, pending: None })
     }
 }
 
@@ -55,14 +59,14 @@ pub const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Timer for VirtualTimer {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        if self.1.as_ref().is_none_or(|(set, _)| *set != deadline) {
-            let at = self.0 + deadline.since(Time::ZERO).min(NEVER);
-            self.1 = Some((deadline, Box::pin(sleep_until(at))));
+        if self.pending.as_ref().is_none_or(|(set, _)| *set != deadline) {
+            let at = self.begun + deadline.since(Time::ZERO).min(NEVER);
+            self.pending = Some((deadline, Box::pin(sleep_until(at))));
         }
-        let Some((_, sleep)) = &mut self.1 else { return Poll::Pending };
+        let Some((_, sleep)) = &mut self.pending else { return Poll::Pending };
         let fired = sleep.as_mut().poll(cx);
         if fired.is_ready() {
-            self.1 = None;
+            self.pending = None;
         }
         fired
     }

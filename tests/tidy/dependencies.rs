@@ -87,12 +87,12 @@ fn dependency_violation(
     if LEAVES.contains(&package) {
         return None;
     }
-    let Some((_, uses, tests_use)) = ALLOWED.iter().find(|(of, ..)| *of == package) else {
+    let Some((_, uses, tests_use)) = ALLOWED.iter().find(|(name, ..)| *name == package) else {
         return Some(format!("{package}: a new crate; list its dependencies in `ALLOWED`"));
     };
     let in_tests = kind == DependencyKind::Development;
     let forbidden = format!("{package} must not use {dependency}");
-    if !ALLOWED.iter().any(|(of, ..)| *of == dependency) {
+    if !ALLOWED.iter().any(|(name, ..)| *name == dependency) {
         return (!in_tests && PURE.contains(&package) && IMPURE.contains(&dependency)).then_some(forbidden);
     }
     if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
@@ -108,13 +108,14 @@ fn dependency_violation(
 /// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit tests would see 2 copies of their types.
 fn testkit_violation(source: &Source) -> Option<String> {
     let below = source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
-    let names_it = || {
+    let uses_testkit = || {
         contains(
             &source.text.parse().into_iter().flat_map(TokenStream::into_iter).collect::<Vec<_>>(),
             "testkit",
         )
     };
-    (below && names_it()).then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
+    (below && uses_testkit())
+        .then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
 }
 
 /// Returns a violation for each `options!` struct in `source` that the facade does not export. Users of `quorate` could not set it.
@@ -133,15 +134,16 @@ fn facade_violations(source: &Source, facade: &[TokenTree]) -> Vec<String> {
 #[test]
 fn facade_exports_every_config() {
     let files = files("rs");
-    let facade = files.iter().find(|source| source.path == "src/config.rs").expect("it is there").tokens();
+    let facade =
+        files.iter().find(|source| source.path == "src/config.rs").expect("src/config.rs exists").tokens();
     // Extensions export their own options.
     let parts = files.iter().filter(|source| !source.path.starts_with("extensions/"));
     assert_none(parts.flat_map(|source| facade_violations(source, &facade)));
 
     let options = Source::new("client/src/config.rs", "options! {\n    pub struct ClientConfig {}\n}");
-    let with = |facade| facade_violations(&options, &Source::new("src/lib.rs", facade).tokens());
-    assert_eq!(with("pub use client::ClientConfigs;").len(), 1);
-    assert!(with("pub use client::{Client, ClientConfig};").is_empty());
+    let violations_with = |facade| facade_violations(&options, &Source::new("src/lib.rs", facade).tokens());
+    assert_eq!(violations_with("pub use client::ClientConfigs;").len(), 1);
+    assert!(violations_with("pub use client::{Client, ClientConfig};").is_empty());
 }
 
 #[test]
@@ -157,8 +159,8 @@ fn crate_dependencies_are_allowed() {
 #[test]
 fn every_crate_of_the_table_exists() {
     let packages = packages();
-    let missing = ALLOWED.iter().filter(|(of, ..)| !packages.iter().any(|package| package.name == *of));
-    assert_none(missing.map(|(of, ..)| format!("{of} is in `ALLOWED` but not in the workspace")));
+    let missing = ALLOWED.iter().filter(|(name, ..)| !packages.iter().any(|package| package.name == *name));
+    assert_none(missing.map(|(name, ..)| format!("{name} is in `ALLOWED` but not in the workspace")));
 }
 
 #[test]

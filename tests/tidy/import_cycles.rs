@@ -46,17 +46,17 @@ fn after_separator(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
 }
 
 /// Returns the items that a module names by paths that begin with `crate` or `super`.
-fn named_by(module: &Module, source: &Source) -> Vec<Module> {
-    let mut named = Vec::new();
+fn imported_by(module: &Module, source: &Source) -> Vec<Module> {
+    let mut imported = Vec::new();
     for tokens in sequences(&source.tokens()) {
         for (at, token) in tokens.iter().enumerate() {
             let continues_path = at >= 2 && after_separator(&tokens[at - 2..]).is_some();
             if (is(token, "crate") || is(token, "super")) && !continues_path {
-                named.extend(items(module.clone(), &tokens[at..]));
+                imported.extend(items(module.clone(), &tokens[at..]));
             }
         }
     }
-    named
+    imported
 }
 
 fn reaches(imports: &Imports, from: &[String], to: &[String]) -> bool {
@@ -72,7 +72,7 @@ fn import_cycles(sources: &[Source]) -> Vec<String> {
     let modules: Vec<_> = sources.iter().filter_map(|source| Some((module_of(source)?, source))).collect();
     let mut imports = Imports::new();
     for (module, source) in &modules {
-        for item in named_by(module, source) {
+        for item in imported_by(module, source) {
             if let Some(fork) = module.iter().zip(&item).position(|(ours, theirs)| ours != theirs) {
                 imports.entry(module[..=fork].to_vec()).or_default().insert(item[..=fork].to_vec());
             }
@@ -95,14 +95,14 @@ fn directories_have_no_import_cycles() {
 
 #[test]
 fn import_cycle_is_reported() {
-    let with = |between: &str| {
+    let cycles_with = |between: &str| {
         import_cycles(&[
             Source::new("x/src/a/one.rs", "use crate::{b::{Two, Three}, c::Four};"),
             Source::new("x/src/b/two.rs", "use super::super::between::Five;"),
             Source::new("x/src/between.rs", between),
         ])
     };
-    assert_eq!(with("fn f() { crate::a::one::g() }"), ["x/src/a and x/src/b import from each other"]);
-    assert!(with("use crate::c::Four; // crate::a").is_empty());
-    assert!(with("#[cfg(test)]\nmod tests { use crate::a::One; }").is_empty());
+    assert_eq!(cycles_with("fn f() { crate::a::one::g() }"), ["x/src/a and x/src/b import from each other"]);
+    assert!(cycles_with("use crate::c::Four; // crate::a").is_empty());
+    assert!(cycles_with("#[cfg(test)]\nmod tests { use crate::a::One; }").is_empty());
 }

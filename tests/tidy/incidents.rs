@@ -33,10 +33,10 @@ fn exists(name: &str, sources: &[Source]) -> bool {
 fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
     let Row { number, proof, bugs } = row;
     let tests: Vec<&str> = in_backticks(proof).into_iter().filter(|name| !name.contains(' ')).collect();
-    let untrue = tests.iter().filter(|name| !exists(name, sources));
+    let missing = tests.iter().filter(|name| !exists(name, sources));
     let uncaught = bugs.iter().filter(|bug| !caught.contains(&format!("\n| `{bug}` | ")));
     let unproven = (tests.is_empty() && proof.len() <= 25).then_some(&"neither a test nor a reason");
-    let all = untrue.chain(uncaught).chain(unproven);
+    let all = missing.chain(uncaught).chain(unproven);
     all.map(|what| format!("incident {number} names {what}, which is not there")).collect()
 }
 

@@ -11,7 +11,7 @@ struct Row<'a> {
     built: bool,
     types: Vec<&'a str>,
     modules: Vec<&'a str>,
-    holds: &'a str,
+    guarantee: &'a str,
     tests: Vec<&'a str>,
 }
 
@@ -22,11 +22,11 @@ fn rows(page: &str) -> Vec<Row<'_>> {
 fn parse(line: &str) -> Option<Row<'_>> {
     let mut cells = line.strip_prefix('|')?.split('|').map(str::trim);
     let number = cells.next()?.split(' ').next()?.parse().ok()?;
-    let (here, holds, tests) = (cells.next()?, cells.next()?, in_backticks(cells.next()?));
+    let (here, guarantee, tests) = (cells.next()?, cells.next()?, in_backticks(cells.next()?));
     // A partial implementation with tests counts as built.
     let built = !here.starts_with("not built yet") || !tests.is_empty();
     let (modules, types) = in_backticks(here).into_iter().partition(|name| name.contains('/'));
-    Some(Row { number, built, types, modules, holds, tests })
+    Some(Row { number, built, types, modules, guarantee, tests })
 }
 
 /// Returns true if a source file declares a type or trait called `name`.
@@ -44,15 +44,16 @@ fn row_violations(row: &Row<'_>, sources: &[Source], exists: impl Fn(&str) -> bo
         |what: &str| format!("docs/dev/patterns.md: pattern {} names {what}, which is not there", row.number);
     let modules = row.modules.iter().filter(|name| !exists(name));
     let types = row.types.iter().filter(|name| !is_declared(name, sources));
-    let untrue = row.tests.iter().filter(|test| {
+    let missing_tests = row.tests.iter().filter(|test| {
         let Some((path, name)) = test.split_once(": ") else { return true };
         !sources.iter().any(|source| source.path == path && source.has_function(name))
     });
-    let mut violations: Vec<String> = modules.chain(types).chain(untrue).map(|name| missing(name)).collect();
+    let mut violations: Vec<String> =
+        modules.chain(types).chain(missing_tests).map(|name| missing(name)).collect();
     let cells = [
         ("type", row.types.is_empty()),
         ("module", row.modules.is_empty()),
-        ("sentence that holds", row.holds.is_empty()),
+        ("sentence that holds", row.guarantee.is_empty()),
         ("test", row.tests.is_empty()),
     ];
     let lacking = cells.iter().filter(|(_, is_empty)| row.built && *is_empty);

@@ -10,8 +10,7 @@ const EMPTY_NAMES: [&str; 7] = ["util", "utils", "common", "helper", "helpers", 
 
 fn module_comment_violation(source: &Source) -> Option<String> {
     let has_comment = source.text.starts_with("//! ");
-    (!has_comment)
-        .then(|| format!("{}: begins without a `//!` that has a unit and a description", source.path))
+    (!has_comment).then(|| format!("{}: does not begin with a `//!` module comment", source.path))
 }
 
 fn length_violation(source: &Source) -> Option<String> {

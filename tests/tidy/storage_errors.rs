@@ -60,7 +60,7 @@ fn reasons(source: &Source) -> Vec<String> {
 }
 
 /// Returns the first fixed phrase of a message, by which an operator searches the page.
-fn opening(sentence: &str) -> Option<&str> {
+fn first_phrase(sentence: &str) -> Option<&str> {
     let fixed = sentence
         .split('{')
         .flat_map(|piece| piece.split_once('}').map_or(piece, |(_, rest)| rest).split(BREAKS));
@@ -70,10 +70,10 @@ fn opening(sentence: &str) -> Option<&str> {
 const BREAKS: [char; 6] = [';', ':', ',', '.', '(', ')'];
 
 fn unknown(source: &Source, page: &str) -> Vec<String> {
-    let quoted: Vec<String> = page.split('`').skip(1).step_by(2).map(unbroken).collect();
+    let quoted: Vec<String> = page.split('`').skip(1).step_by(2).map(normalize_whitespace).collect();
     let sentences = storage_messages(source).into_iter().chain(reasons(source));
     let unknown = sentences.filter(|sentence| {
-        opening(sentence).is_some_and(|words| !quoted.iter().any(|quoted| quoted.contains(words)))
+        first_phrase(sentence).is_some_and(|words| !quoted.iter().any(|quoted| quoted.contains(words)))
     });
     let violation = |sentence| {
         format!("{}: has the message {sentence:?}, which docs/storage-errors.md does not list", source.path)
@@ -81,7 +81,7 @@ fn unknown(source: &Source, page: &str) -> Vec<String> {
     unknown.map(violation).collect()
 }
 
-fn unbroken(text: &str) -> String {
+fn normalize_whitespace(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

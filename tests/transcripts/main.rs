@@ -45,7 +45,7 @@ fn paxos() {
 fn failed_and_invalid_lines_are_reported() {
     let wrong = |script: &str| {
         let played = play::<quorate::Raft>(script, quorate::config::RaftConfig::default(), None);
-        played.map_err(|wrong| format!("{}: {}", wrong.line, wrong.what)).expect_err("it is wrong")
+        played.map_err(|wrong| format!("{}: {}", wrong.line, wrong.what)).expect_err("the script is invalid")
     };
     assert_eq!(wrong("> cluster 3\n> dance"), "2: `dance`: is no line of this language");
     assert_eq!(
@@ -60,5 +60,5 @@ fn failed_and_invalid_lines_are_reported() {
     assert!(wrong(made_up).ends_with("this test does not say how to make up a disk"));
     let played =
         play::<quorate::Raft>(made_up, quorate::config::RaftConfig::default(), Some(raft_hard_state));
-    assert_eq!(played.expect_err("it is wrong").what, "`expect disk 1 1 1`: it is [1]");
+    assert_eq!(played.expect_err("the script is invalid").what, "`expect disk 1 1 1`: it is [1]");
 }

@@ -10,14 +10,18 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
     require(ledger.doubled.is_empty(), "no command is applied twice", || format!("{:?}", ledger.doubled))?;
     for (op, operation) in history.operations() {
         match (&operation.result, ledger.applied.get(&op)) {
-            (Outcome::Wrote(answer), at) => {
-                require(at == Some(&(answer.0, answer.1)), "nothing acknowledged is lost", || {
-                    format!("command {op} was answered {answer:?}, and is at {at:?}")
+            (Outcome::Wrote(response), position) => {
+                require(
+                    position == Some(&(response.0, response.1)),
+                    "no acknowledged write is lost",
+                    || format!("command {op} was answered {response:?}, and is at {position:?}"),
+                )?;
+            }
+            (Outcome::Failed, position) => {
+                require(position.is_none(), "a rejected write is never applied", || {
+                    format!("command {op} of {operation:?} is at {position:?}")
                 })?;
             }
-            (Outcome::Failed, at) => require(at.is_none(), "what was refused did not happen", || {
-                format!("command {op} of {operation:?} is at {at:?}")
-            })?,
             _ => {}
         }
     }

@@ -33,10 +33,11 @@ impl Chosen {
         // Slots that this member knew to be chosen cannot change on its disk, and were checked earlier.
         let from = self.checked.insert(member.id, commit).unwrap_or_default();
         for (index, entry) in member.disk.image().entries().range(from.next()..) {
-            let by = self.accepted.entry((*index, entry.generation)).or_default();
+            let acceptors = self.accepted.entry((*index, entry.generation)).or_default();
             let newest = self.memberships.range(..*index).next_back();
             let membership = newest.map_or(initial_members, |(_, membership)| membership);
-            if !by.insert(member.id) || !decides(membership, *index, |node| by.contains(&node)) {
+            if !acceptors.insert(member.id) || !decides(membership, *index, |node| acceptors.contains(&node))
+            {
                 continue;
             }
             if entry.kind == EntryKind::Membership

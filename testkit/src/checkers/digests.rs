@@ -25,6 +25,8 @@ impl Digests {
 }
 
 /// Checks that the final state contains the initial state that a member was given.
-pub(super) fn ended(given: &Ledger, last: &Ledger) -> Checked {
-    require(last.continues(given), "the initial state is kept", || format!("the final state lacks {given:?}"))
+pub(super) fn ended(initial_state: &Ledger, final_state: &Ledger) -> Checked {
+    require(final_state.continues(initial_state), "the initial state is kept", || {
+        format!("the final state lacks {initial_state:?}")
+    })
 }

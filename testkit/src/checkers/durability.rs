@@ -32,10 +32,10 @@ pub(super) fn acknowledged<E: Engine>(
     index: Index,
     fingerprint: Fingerprint,
 ) -> Checked {
-    let held: Vec<_> =
+    let holders: Vec<_> =
         members.iter().filter(|member| member.has_held(index, fingerprint)).map(|member| member.id).collect();
-    let is_held = memberships.quorum_holds(members, index, |node| held.contains(&node));
-    require(is_held, "durable on a quorum before it is acknowledged", || {
-        format!("entry {index} is only on the disks of {held:?}")
+    let is_on_quorum = memberships.quorum_holds(members, index, |node| holders.contains(&node));
+    require(is_on_quorum, "durable on a quorum before it is acknowledged", || {
+        format!("entry {index} is only on the disks of {holders:?}")
     })
 }

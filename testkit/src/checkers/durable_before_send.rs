@@ -39,14 +39,19 @@ pub(super) fn stepped<E: Engine>(
 fn votes_are_durable<E: Engine>(memberships: &Memberships, members: &[Member<E>], at: usize) -> Checked {
     let Some(status) = members[at].engine().map(Engine::standing) else { return Ok(()) };
     let (round, last) = (status.generation.round, status.last);
-    let known = members.iter().filter_map(|member| Some(member.engine()?.standing().commit)).max();
-    let proposed = [known.unwrap_or_default().next().min(last), last];
-    let remembers =
-        |member: &Member<E>| member.remembered().any(|engine| engine.standing().generation.round >= round);
-    let remembering: Vec<_> = members.iter().filter(|it| remembers(it)).map(|it| it.id).collect();
-    let remembered = |about| memberships.quorum_holds(members, about, |node| remembering.contains(&node));
-    require(proposed.into_iter().all(remembered), "votes are durable before they are cast", || {
-        format!("node {} leads round {round}, which only the disks of {remembering:?} know", members[at].id)
+    let highest_commit = members.iter().filter_map(|member| Some(member.engine()?.standing().commit)).max();
+    let proposed = [highest_commit.unwrap_or_default().next().min(last), last];
+    let has_round = |member: &Member<E>| {
+        member.recovered_engines().any(|engine| engine.standing().generation.round >= round)
+    };
+    let nodes_with_round: Vec<_> = members.iter().filter(|it| has_round(it)).map(|it| it.id).collect();
+    let is_on_quorum =
+        |index| memberships.quorum_holds(members, index, |node| nodes_with_round.contains(&node));
+    require(proposed.into_iter().all(is_on_quorum), "votes are durable before they are cast", || {
+        format!(
+            "node {} leads round {round}, which only the disks of {nodes_with_round:?} know",
+            members[at].id
+        )
     })
 }
 
@@ -57,9 +62,9 @@ fn acknowledged_is_durable<E: Engine>(members: &[Member<E>], at: usize, progress
     if round(peer) != round(&members[at]) {
         return Ok(());
     }
-    let outline = peer.disk.outline();
-    let covered = outline.snapshot.as_ref().map_or(consensus_api::Index::ZERO, |mark| mark.index);
-    let (leader, matched, last) = (members[at].id, progress.matched, outline.last());
+    let summary = peer.disk.outline();
+    let covered = summary.snapshot.as_ref().map_or(consensus_api::Index::ZERO, |mark| mark.index);
+    let (leader, matched, last) = (members[at].id, progress.matched, summary.last());
     require(matched <= last.max(covered), "entries are durable before they are acknowledged", || {
         format!("node {leader} counts on {matched} at node {}, whose disk ends at {last}", peer.id)
     })

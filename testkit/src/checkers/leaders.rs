@@ -11,7 +11,7 @@ pub(super) const NAME: &str = "leaders";
 /// The leader of each generation.
 #[derive(Debug, Default)]
 pub(super) struct Leaders {
-    of: BTreeMap<Generation, NodeId>,
+    by_generation: BTreeMap<Generation, NodeId>,
 }
 
 impl Leaders {
@@ -21,12 +21,16 @@ impl Leaders {
         if status.role != Role::Leader {
             return Ok(());
         }
-        self.of.insert(generation, node);
+        self.by_generation.insert(generation, node);
         let (mut first, mut last) = (generation, generation);
         if by_round {
             (first.node, last.node) = (NodeId(0), NodeId(u64::MAX));
         }
-        match self.of.range(first..=last).find(|(_, leader)| **leader != node || generation.node != node) {
+        match self
+            .by_generation
+            .range(first..=last)
+            .find(|(_, leader)| **leader != node || generation.node != node)
+        {
             Some((_, leader)) => {
                 violated("at most one leader per term", format!("{leader} and {node} lead at {generation}"))
             }

@@ -9,20 +9,22 @@ use crate::cluster::{Member, Violation};
 pub(super) const NAME: &str = "leases";
 
 pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64, Violation> {
-    let newest = members.iter().filter_map(leads).max();
-    let succeeded = members.iter().filter(|member| leads(member).is_some_and(|led| Some(led) < newest));
-    let mut asked = 0;
-    for member in succeeded {
-        asked += 1;
+    let newest = members.iter().filter_map(leader_generation).max();
+    let superseded = members
+        .iter()
+        .filter(|member| leader_generation(member).is_some_and(|generation| Some(generation) < newest));
+    let mut checks = 0;
+    for member in superseded {
+        checks += 1;
         require(!serves_locally(member, now), "nobody answers out of a lease once another leads", || {
-            format!("node {} does though another leads: {newest:?}", member.id)
+            format!("node {} serves a lease read although there is a newer leader: {newest:?}", member.id)
         })?;
     }
-    Ok(asked)
+    Ok(checks)
 }
 
 /// Returns the member's generation if the member considers itself the leader.
-fn leads<E: Engine>(member: &Member<E>) -> Option<Generation> {
+fn leader_generation<E: Engine>(member: &Member<E>) -> Option<Generation> {
     let status = member.engine()?.standing();
     (status.role == Role::Leader).then_some(status.generation)
 }
@@ -31,5 +33,5 @@ fn serves_locally<E: Engine>(member: &Member<E>, now: Time) -> bool {
     let Some(mut engine) = member.engine().cloned() else { return false };
     let mut effects = Effects::new();
     engine.step(member.local(now), Event::LeaseRead(ReadId::default()), &mut effects);
-    effects.reads.iter().any(|(_, answer)| answer.is_ok())
+    effects.reads.iter().any(|(_, response)| response.is_ok())
 }

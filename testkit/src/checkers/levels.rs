@@ -15,41 +15,41 @@ use crate::cluster::{
 pub(super) const NAME: &str = "levels";
 
 pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
-    let order = Order::of(ledger);
-    let answered = Answered::of(history);
+    let order = CommandOrder::of(ledger);
+    let acknowledged = AcknowledgedWrites::of(history);
     for (op, operation) in history.operations() {
         let (Kind::Read { level, floor }, Outcome::Read { seen, value }) =
             (operation.kind, &operation.result)
         else {
             continue;
         };
-        let held = order.newest_of(operation.key, *seen);
-        require(held == *value, "every read sees a state that all replicas go through", || {
-            format!("read {op} saw {value:?} after {seen} commands, of which the last is {held:?}")
+        let expected = order.value_after(operation.key, *seen);
+        require(expected == *value, "every read sees a state that all replicas go through", || {
+            format!("read {op} saw {value:?} after {seen} commands, of which the last is {expected:?}")
         })?;
-        let (must, property) = match level {
-            ReadLevel::AtLeast(_) => (floor, "a read sees the write it asked for"),
+        let (seen_min, property) = match level {
+            ReadLevel::AtLeast(_) => (floor, "a read at level `AtLeast` sees the requested write"),
             ReadLevel::Stale { max_lag } => {
-                (answered.before(operation, max_lag), "a read is no staler than it may be")
+                (acknowledged.seen_min(operation, max_lag), "a read is no staler than it may be")
             }
             _ => continue,
         };
-        require(*seen >= must, property, || {
-            format!("read {op} saw {seen} commands, not {must}: {operation:?}")
+        require(*seen >= seen_min, property, || {
+            format!("read {op} saw {seen} commands, not {seen_min}: {operation:?}")
         })?;
     }
     Ok(())
 }
 
 /// For each key, its commands in log order. Each command is paired with the number of earlier commands on all keys.
-struct Order(BTreeMap<u64, Vec<(u64, u64)>>);
+struct CommandOrder(BTreeMap<u64, Vec<(u64, u64)>>);
 
-impl Order {
+impl CommandOrder {
     fn of(ledger: &Ledger) -> Self {
-        let mut placed: Vec<_> = ledger.applied.iter().map(|(command, at)| (*at, *command)).collect();
-        placed.sort_unstable();
+        let mut by_position: Vec<_> = ledger.applied.iter().map(|(command, at)| (*at, *command)).collect();
+        by_position.sort_unstable();
         let mut keys: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
-        for (before, (_, command)) in (0..).zip(placed) {
+        for (before, (_, command)) in (0..).zip(by_position) {
             if command & IN_SESSION == 0 {
                 keys.entry(command % KEYS).or_default().push((before, command));
             }
@@ -58,7 +58,7 @@ impl Order {
     }
 
     /// Returns the value of `key` after the first `seen` commands.
-    fn newest_of(&self, key: u64, seen: u64) -> Option<u64> {
+    fn value_after(&self, key: u64, seen: u64) -> Option<u64> {
         let commands = self.0.get(&key)?;
         let upto = commands.partition_point(|(before, _)| *before < seen);
         commands[..upto].last().map(|(_, command)| *command)
@@ -66,9 +66,9 @@ impl Order {
 }
 
 /// Pairs of a time and the number of commands that acknowledged writes had proved committed by then, both ascending.
-struct Answered(Vec<(Time, u64)>);
+struct AcknowledgedWrites(Vec<(Time, u64)>);
 
-impl Answered {
+impl AcknowledgedWrites {
     fn of(history: &History) -> Self {
         let writes = history.operations().filter_map(|(_, operation)| match operation.result {
             Outcome::Wrote((_, _, before)) => Some((operation.answered?, before + 1)),
@@ -76,16 +76,16 @@ impl Answered {
         });
         let mut answered: Vec<_> = writes.collect();
         answered.sort_unstable();
-        let mut most = 0;
+        let mut highest = 0;
         for (_, known) in &mut answered {
-            most = most.max(*known);
-            *known = most;
+            highest = highest.max(*known);
+            *known = highest;
         }
         Self(answered)
     }
 
     /// Returns the minimum number of commands that `read` must see if it may lag by `max_lag`.
-    fn before(&self, read: &Operation, max_lag: Duration) -> u64 {
+    fn seen_min(&self, read: &Operation, max_lag: Duration) -> u64 {
         let lag = u64::try_from(max_lag.as_nanos()).unwrap_or(u64::MAX);
         let Some(moment) = read.invoked.0.checked_sub(lag) else { return 0 };
         let upto = self.0.partition_point(|(time, _)| time.0 < moment);

@@ -25,16 +25,16 @@ fn rank(operation: &Operation) -> Option<u64> {
 
 /// Checks that an operation that completed before another operation began precedes it in the total order.
 fn check_by_position(history: &History) -> Checked {
-    let mut asked: Vec<_> =
+    let mut invocations: Vec<_> =
         history.operations().filter_map(|(op, it)| Some((it.invoked, rank(it)?, op))).collect();
-    let mut answered: Vec<_> =
+    let mut responses: Vec<_> =
         history.operations().filter_map(|(op, it)| Some((it.answered?, rank(it)?, op))).collect();
-    asked.sort_unstable();
-    answered.sort_unstable();
-    let mut answered = answered.into_iter().peekable();
+    invocations.sort_unstable();
+    responses.sort_unstable();
+    let mut responses = responses.into_iter().peekable();
     let mut newest = (0, 0);
-    for (invoked, rank, op) in asked {
-        while let Some((_, before, earlier)) = answered.next_if(|(time, _, _)| *time < invoked) {
+    for (invoked, rank, op) in invocations {
+        while let Some((_, before, earlier)) = responses.next_if(|(time, _, _)| *time < invoked) {
             newest = newest.max((before, earlier));
         }
         let (before, earlier) = newest;
@@ -62,8 +62,8 @@ fn check_by_value(history: &History) -> Checked {
         keys.entry(operation.key).or_default().push(call);
     }
     for (key, calls) in keys {
-        if let Err(why) = check(&calls) {
-            return violated("linearizable, as each key shows", format!("key {key}: {why}"));
+        if let Err(reason) = check(&calls) {
+            return violated("each key is a linearizable register", format!("key {key}: {reason}"));
         }
     }
     Ok(())

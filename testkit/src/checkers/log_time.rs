@@ -15,7 +15,7 @@ const EXTRA_ERROR_MS_MAX: u64 = 5_000;
 #[derive(Debug, Default)]
 pub(crate) struct LogTimes {
     /// Whether the correct clocks were ever fewer than a majority. From then on, log time may have any value.
-    was_lost: bool,
+    lost_correct_majority: bool,
     has_begun: bool,
     /// Whether log time may lag. That is the case once no running member knew the log time, either after it had been known, or while the
     /// running members with correct clocks were no majority. Log time may then restart from the earlier of 2 clocks, even a wrong clock.
@@ -31,22 +31,27 @@ impl LogTimes {
         members: &[Member<E>],
     ) -> Result<u64, Violation> {
         let real = Member::<E>::real(now);
-        let off = |shown: LogTime| shown.0.abs_diff(real.0);
+        let skew_ms = |shown: LogTime| shown.0.abs_diff(real.0);
         let Some(engine) = member.engine() else { return Ok(0) };
-        let right = |node| members.iter().any(|it| it.id == node && off(it.wall(now)) <= CORRECT_SKEW_MS_MAX);
-        self.was_lost |= !engine.membership().quorum_holds(right);
+        let has_correct_clock =
+            |node| members.iter().any(|it| it.id == node && skew_ms(it.wall(now)) <= CORRECT_SKEW_MS_MAX);
+        self.lost_correct_majority |= !engine.membership().quorum_holds(has_correct_clock);
         let Some(time) = member.log_time(now) else {
-            let runs = |node| members.iter().any(|it| it.id == node && it.engine().is_some());
-            let can_be_known = engine.membership().quorum_holds(|node| runs(node) && right(node));
+            let is_running = |node| members.iter().any(|it| it.id == node && it.engine().is_some());
+            let can_be_known =
+                engine.membership().quorum_holds(|node| is_running(node) && has_correct_clock(node));
             let is_known = members.iter().any(|it| it.log_time(now).is_some());
             self.may_be_late |= !is_known && (self.has_begun || !can_be_known);
             return Ok(0);
         };
         self.has_begun = true;
-        let is_real =
-            off(time) <= CORRECT_SKEW_MS_MAX + EXTRA_ERROR_MS_MAX || self.may_be_late && time < real;
-        require(self.was_lost || is_real, "log time is real time", || {
-            format!("node {} goes by {time:?} at {real:?}, and most clocks are right", member.id)
+        let is_accurate =
+            skew_ms(time) <= CORRECT_SKEW_MS_MAX + EXTRA_ERROR_MS_MAX || self.may_be_late && time < real;
+        require(self.lost_correct_majority || is_accurate, "log time is real time", || {
+            format!(
+                "node {} has log time {time:?} at true time {real:?}, although most clocks are correct",
+                member.id
+            )
         })?;
         Ok(1)
     }

@@ -41,8 +41,8 @@ impl Matching {
             Some((new, _)) => new.first,
         };
         for (index, entry) in image.entries().range(from..) {
-            let behind = image.outline().generation_at(index.prev()).filter(|_| !holes);
-            let found = (fingerprint(entry), behind, node);
+            let predecessor = image.outline().generation_at(index.prev()).filter(|_| !holes);
+            let found = (fingerprint(entry), predecessor, node);
             let first = *self.seen.entry((*index, entry.generation)).or_insert(found);
             let matches =
                 first.0 == found.0 && (first.1 == found.1 || first.1.is_none() || found.1.is_none());
@@ -88,7 +88,7 @@ mod tests {
     fn logs_agreeing_on_common_entries_pass() {
         let (one, two) =
             (disk(&[(1, 1, b"a"), (2, 1, b"b"), (3, 3, b"c")]), disk(&[(1, 1, b"a"), (2, 2, b"x")]));
-        assert_eq!(checked(&[one, two], false), Ok(()), "apart where their rounds are");
+        assert_eq!(checked(&[one, two], false), Ok(()), "entries of different rounds may differ");
         let (whole, holed) = (disk(&[(1, 1, b"a"), (2, 1, b"b")]), disk(&[(2, 1, b"b")]));
         assert_eq!(checked(&[whole, holed], true), Ok(()));
     }
@@ -112,8 +112,8 @@ mod tests {
     fn appended_entries_and_replaced_disks_are_checked() {
         let (mut matching, mut one) = (Matching::default(), disk(&[(1, 1, b"a")]));
         let grown = disk(&[(1, 1, b"a"), (2, 1, b"b")]);
-        matching.check_new(NodeId(1), &one, false).expect("it is the first");
-        matching.check_new(NodeId(2), &grown, false).expect("they agree");
+        matching.check_new(NodeId(1), &one, false).expect("the first log cannot conflict");
+        matching.check_new(NodeId(2), &grown, false).expect("the logs agree");
         add(&mut one, &[(2, 1, b"x")]);
         assert!(matching.check_new(NodeId(1), &one, false).is_err(), "the entry that was added");
         matching.wiped(NodeId(2));

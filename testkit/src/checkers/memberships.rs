@@ -21,27 +21,29 @@ const MEMBERS_MAX: usize = 10;
 #[derive(Debug)]
 pub(super) struct Memberships {
     committed: BTreeMap<Index, Membership>,
-    /// The highest commit index of a leader, and the membership by which that leader counted its quorum. The leader may have crashed before
-    /// any disk stored that membership.
-    counted: (Index, Membership),
+    /// The highest commit index of any leader.
+    leader_commit: Index,
+    /// The membership by which that leader counted its quorum. The leader may have crashed before any disk stored it.
+    leader_membership: Membership,
 }
 
 impl Memberships {
     pub(super) fn new(initial_members: Membership) -> Self {
         Self {
-            counted: (Index::ZERO, initial_members.clone()),
+            leader_commit: Index::ZERO,
+            leader_membership: initial_members.clone(),
             committed: BTreeMap::from([(Index::ZERO, initial_members)]),
         }
     }
 
-    /// Updates `counted` after a step of `member`.
+    /// Updates `leader_commit` and `leader_membership` after a step of `member`.
     pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>) {
         let Some(engine) = member.engine() else { return };
         let EngineStatus { role, commit, .. } = engine.standing();
-        if role == Role::Leader && commit > self.counted.0 {
-            self.counted.0 = commit;
-            if self.counted.1 != *engine.membership() {
-                self.counted.1 = engine.membership().clone();
+        if role == Role::Leader && commit > self.leader_commit {
+            self.leader_commit = commit;
+            if self.leader_membership != *engine.membership() {
+                self.leader_membership = engine.membership().clone();
             }
         }
     }
@@ -53,7 +55,7 @@ impl Memberships {
         }
         let membership = match Membership::decode(&entry.body) {
             Ok(membership) => membership,
-            Err(error) => return violated("what is committed can be read", error.to_string()),
+            Err(error) => return violated("a committed membership can be decoded", error.to_string()),
         };
         let mut before = self.as_of(entry.index).clone();
         if before.effective_from().is_some_and(|begins| begins <= entry.index) {
@@ -71,9 +73,9 @@ impl Memberships {
         };
         self.committed.insert(entry.index, membership);
         let Some(disjoint) = disjoint else { return Ok(()) };
-        let (index, made) = (entry.index, self.as_of(entry.index));
+        let (index, next) = (entry.index, self.as_of(entry.index));
         let what =
-            format!("entry {index} makes {made:?} of {before:?}: {disjoint:?} decide without the others");
+            format!("entry {index} makes {next:?} of {before:?}: {disjoint:?} decide without the others");
         violated("quorums of successive memberships meet", what)
     }
 
@@ -100,7 +102,7 @@ impl Memberships {
         newest.expect("the initial members are at index 0").1
     }
 
-    /// Returns whether `holds` is true for a quorum of a membership that may decide the entry at `about`.
+    /// Returns whether `holds` is true for a quorum of a membership that may decide the entry at `entry_index`.
     ///
     /// Without holes, that is the newest committed membership or any newer membership, because a membership takes effect when it is appended.
     /// A newer membership may be on any disk, or in a leader that has just stepped down or crashed. With holes, the index
@@ -108,11 +110,15 @@ impl Memberships {
     pub(super) fn quorum_holds<E: Engine>(
         &self,
         members: &[Member<E>],
-        about: Index,
+        entry_index: Index,
         holds: impl Fn(NodeId) -> bool,
     ) -> bool {
         if E::CAPABILITIES.holes {
-            return decides(&self.chosen_below(about, known_below(members, about)), about, holds);
+            return decides(
+                &self.chosen_below(entry_index, known_below(members, entry_index)),
+                entry_index,
+                holds,
+            );
         }
         let Some((upto, committed)) = self.committed.last_key_value() else { return false };
         let of_leader = |member: &Member<E>| {
@@ -124,46 +130,54 @@ impl Memberships {
             let mut newer = newer.filter_map(|entry| Membership::decode(&entry.body).ok());
             newer.any(|membership| membership.quorum_holds(&holds))
         };
-        let (upto, membership) = &self.counted;
+        let (upto, membership) = (&self.leader_commit, &self.leader_membership);
         committed.quorum_holds(&holds)
             || members.iter().any(|member| of_leader(member) || on_disk(member))
-            || about <= *upto && membership.quorum_holds(&holds)
+            || entry_index <= *upto && membership.quorum_holds(&holds)
     }
 
-    /// Returns the newest membership below index `about`, among the applied memberships and those `known` to be chosen.
-    fn chosen_below(&self, about: Index, known: impl Iterator<Item = (Index, Membership)>) -> Membership {
+    /// Returns the newest membership below `entry_index`, among the applied memberships and those `known` to be chosen.
+    fn chosen_below(
+        &self,
+        entry_index: Index,
+        known: impl Iterator<Item = (Index, Membership)>,
+    ) -> Membership {
         let newest = known.max_by_key(|(index, _)| *index);
-        let applied = self.committed.range(..about).next_back().map(|(index, _)| *index);
+        let applied = self.committed.range(..entry_index).next_back().map(|(index, _)| *index);
         match newest.filter(|(index, _)| Some(*index) > applied) {
             Some((_, membership)) => membership,
-            None => self.as_of(about.prev()).clone(),
+            None => self.as_of(entry_index.prev()).clone(),
         }
     }
 
     /// Checks that every acknowledged membership change is committed.
     pub(super) fn ended(&self, admin_requests: &AdminRequests) -> Checked {
-        for asked in admin_requests.iter().filter(|asked| asked.end == Some(Ok(()))) {
-            let is_done = self.committed.values().any(|membership| fulfils(membership, &asked.admin_request));
-            require(is_done, "a change that was answered as done is committed", || format!("{asked:?}"))?;
+        for record in admin_requests.iter().filter(|record| record.end == Some(Ok(()))) {
+            let is_done =
+                self.committed.values().any(|membership| fulfils(membership, &record.admin_request));
+            require(is_done, "an acknowledged membership change is committed", || format!("{record:?}"))?;
         }
         Ok(())
     }
 }
 
-/// Returns, for each member, the newest membership below index `about` that the member knows to be chosen, applied or not.
-fn known_below<E: Engine>(members: &[Member<E>], about: Index) -> impl Iterator<Item = (Index, Membership)> {
+/// Returns, for each member, the newest membership below `entry_index` that the member knows to be chosen, applied or not.
+fn known_below<E: Engine>(
+    members: &[Member<E>],
+    entry_index: Index,
+) -> impl Iterator<Item = (Index, Membership)> {
     members.iter().filter_map(move |member| {
         let commit = member.engine()?.standing().commit;
-        let below = |entry: &&Entry| entry.index < about && entry.index <= commit;
+        let below = |entry: &&Entry| entry.index < entry_index && entry.index <= commit;
         let entry = member.disk.outline().memberships().iter().rev().find(below)?;
         Some((entry.index, Membership::decode(&entry.body).ok()?))
     })
 }
 
-/// Returns whether `holds` is true for a quorum of the voters of index `about`. `membership` is the newest committed membership below that index.
-pub(super) fn decides(membership: &Membership, about: Index, holds: impl Fn(NodeId) -> bool) -> bool {
+/// Returns whether `holds` is true for a quorum of the voters of the entry at `entry_index`. `membership` is the newest committed membership below that index.
+pub(super) fn decides(membership: &Membership, entry_index: Index, holds: impl Fn(NodeId) -> bool) -> bool {
     match membership.effective_from() {
-        Some(first) if about < first => quorum::majority_holds(membership.outgoing(), holds),
+        Some(first) if entry_index < first => quorum::majority_holds(membership.outgoing(), holds),
         Some(_) => quorum::majority_holds(membership.voters(), holds),
         None => membership.quorum_holds(holds),
     }
@@ -248,18 +262,18 @@ mod tests {
     fn entry_index_determines_its_voters() {
         let members = with_effect_from();
         assert!(decides(&members, Index(23), among(&[1, 2])));
-        assert!(!decides(&members, Index(23), among(&[4, 5])), "they do not decide yet");
+        assert!(!decides(&members, Index(23), among(&[4, 5])), "the new voters do not count yet");
         assert!(decides(&members, Index(24), among(&[4, 5])));
-        assert!(!decides(&members, Index(24), among(&[1, 2])), "no longer");
+        assert!(!decides(&members, Index(24), among(&[1, 2])), "the old voters no longer count");
     }
 
     #[test]
     fn only_memberships_chosen_below_an_entry_count() {
         let (initial_members, four) = (voters(&[1, 2, 3], &[]), voters(&[1, 2, 3, 4], &[]));
         let mut memberships = Memberships::new(initial_members.clone());
-        let below = |memberships: &Memberships, about, known: &[(u64, &Membership)]| {
+        let below = |memberships: &Memberships, entry_index, known: &[(u64, &Membership)]| {
             let known = known.iter().map(|(index, members)| (Index(*index), (*members).clone()));
-            memberships.chosen_below(Index(about), known)
+            memberships.chosen_below(Index(entry_index), known)
         };
         assert_eq!(below(&memberships, 9, &[]), initial_members);
         assert_eq!(below(&memberships, 9, &[(7, &four)]), four, "chosen, though not applied");
@@ -290,7 +304,15 @@ mod tests {
             property,
             "not yet in force"
         );
-        assert_eq!(wrong(&[(20, with_effect_from()), (24, others([1, 2, 3], 28))]), property, "of others");
-        assert_eq!(wrong(&[(24, with_effect_from())]), property, "it cannot decide about itself");
+        assert_eq!(
+            wrong(&[(20, with_effect_from()), (24, others([1, 2, 3], 28))]),
+            property,
+            "the outgoing voters are wrong"
+        );
+        assert_eq!(
+            wrong(&[(24, with_effect_from())]),
+            property,
+            "a membership cannot take effect at its own index"
+        );
     }
 }

@@ -80,7 +80,7 @@ impl Enabled {
 /// All checkers of a simulation.
 #[derive(Debug)]
 pub(crate) struct Checkers<E> {
-    watch: Enabled,
+    enabled: Enabled,
     initial_members: Membership,
     agreement: agreement::Agreement,
     chosen: chosen::Chosen,
@@ -98,9 +98,9 @@ pub(crate) struct Checkers<E> {
 
 impl<E: Engine> Checkers<E> {
     /// Creates the checkers for `count` nodes.
-    pub(crate) fn new(initial_members: Membership, count: usize, watch: Enabled) -> Self {
+    pub(crate) fn new(initial_members: Membership, count: usize, enabled: Enabled) -> Self {
         Self {
-            watch,
+            enabled,
             memberships: memberships::Memberships::new(initial_members.clone()),
             initial_members,
             agreement: agreement::Agreement::default(),
@@ -126,41 +126,41 @@ impl<E: Engine> Checkers<E> {
         before: EngineStatus,
         checks: &mut u64,
     ) -> Checked {
-        self.wiped_members.note_additions(members, at);
-        if self.watch.has(invariants::NAME) {
-            *checks += self.invariants.stepped(members, at, |member| !self.wiped_members.has(member));
+        self.wiped_members.record_additions(members, at);
+        if self.enabled.has(invariants::NAME) {
+            *checks += self.invariants.stepped(members, at, |member| !self.wiped_members.is_excluded(member));
         }
-        if self.watch.has(leases::NAME) {
+        if self.enabled.has(leases::NAME) {
             *checks += leases::stepped(members, now)?;
         }
-        if self.watch.has(log_time::NAME) {
+        if self.enabled.has(log_time::NAME) {
             *checks += self.log_times.stepped(now, &members[at], members)?;
         }
-        let Some(now) = members[at].engine().map(Engine::standing) else { return Ok(()) };
-        self.transfers.stepped(now);
+        let Some(status) = members[at].engine().map(Engine::standing) else { return Ok(()) };
+        self.transfers.stepped(status);
         self.memberships.stepped(&members[at]);
-        if self.watch.has(monotonicity::NAME) {
+        if self.enabled.has(monotonicity::NAME) {
             *checks += 3;
             self.monotonicity.stepped(&members[at], at)?;
         }
-        if self.watch.has(leaders::NAME) {
+        if self.enabled.has(leaders::NAME) {
             *checks += 1;
-            self.leaders.stepped(members[at].id, now, !E::CAPABILITIES.holes)?;
+            self.leaders.stepped(members[at].id, status, !E::CAPABILITIES.holes)?;
         }
-        if self.watch.has(bounds::NAME) {
+        if self.enabled.has(bounds::NAME) {
             *checks += 2;
             bounds::stepped(&members[at])?;
         }
-        let began_to_lead = now.role != before.role || now.generation != before.generation;
-        if self.watch.has(completeness::NAME) && began_to_lead {
+        let began_to_lead = status.role != before.role || status.generation != before.generation;
+        if self.enabled.has(completeness::NAME) && began_to_lead {
             *checks += 1;
-            self.completeness.stepped(members[at].id, now)?;
+            self.completeness.stepped(members[at].id, status)?;
         }
-        if self.watch.has(wiped_members::NAME) && members[at].wiped {
+        if self.enabled.has(wiped_members::NAME) && members[at].wiped {
             *checks += 1;
             self.wiped_members.stepped(&members[at])?;
         }
-        if self.watch.has(durable_before_send::NAME) {
+        if self.enabled.has(durable_before_send::NAME) {
             *checks += durable_before_send::stepped(&self.memberships, members, at, began_to_lead)?;
         }
         Ok(())
@@ -168,10 +168,10 @@ impl<E: Engine> Checkers<E> {
 
     /// Runs the checks after a write has become durable.
     pub(crate) fn written(&mut self, members: &[Member<E>], at: usize) -> Checked {
-        if self.watch.has(matching::NAME) {
+        if self.enabled.has(matching::NAME) {
             self.matching.written(&members[at], E::CAPABILITIES.holes)?;
         }
-        if self.watch.has(chosen::NAME) && E::CAPABILITIES.holes {
+        if self.enabled.has(chosen::NAME) && E::CAPABILITIES.holes {
             self.chosen.written(&self.initial_members, &members[at])?;
         }
         Ok(())
@@ -190,7 +190,7 @@ impl<E: Engine> Checkers<E> {
     }
 
     pub(crate) fn restarted(&mut self, member: &Member<E>, at: usize) -> Checked {
-        if self.watch.has(monotonicity::NAME) { self.monotonicity.stepped(member, at) } else { Ok(()) }
+        if self.enabled.has(monotonicity::NAME) { self.monotonicity.stepped(member, at) } else { Ok(()) }
     }
 
     /// Runs the checks after a member has applied `entry`. `digest` is the digest of the resulting state.
@@ -202,26 +202,26 @@ impl<E: Engine> Checkers<E> {
         digest: u64,
     ) -> Checked {
         let (member, fingerprint) = (&members[at], fingerprint(entry));
-        if self.watch.has(durability::NAME) {
+        if self.enabled.has(durability::NAME) {
             durability::applied(&self.memberships, members, member, entry.index, fingerprint)?;
         }
         self.completeness.applied(entry);
-        let stepwise = self.memberships.applied(entry);
-        if self.watch.has(memberships::NAME) {
-            stepwise?;
+        let membership_check = self.memberships.applied(entry);
+        if self.enabled.has(memberships::NAME) {
+            membership_check?;
         }
-        if self.watch.has(agreement::NAME) {
+        if self.enabled.has(agreement::NAME) {
             self.agreement.applied(member.id, entry.index, fingerprint)?;
         }
-        if self.watch.has(digests::NAME) { self.digests.state(entry.index, digest) } else { Ok(()) }
+        if self.enabled.has(digests::NAME) { self.digests.state(entry.index, digest) } else { Ok(()) }
     }
 
     /// Runs the checks after a member has restored a snapshot.
     pub(crate) fn restored(&mut self, mark: &SnapshotMark, digest: u64) -> Checked {
-        if self.watch.has(memberships::NAME) {
+        if self.enabled.has(memberships::NAME) {
             self.memberships.restored(mark)?;
         }
-        if self.watch.has(digests::NAME) { self.digests.state(mark.index, digest) } else { Ok(()) }
+        if self.enabled.has(digests::NAME) { self.digests.state(mark.index, digest) } else { Ok(()) }
     }
 
     /// Runs the checks before a write is acknowledged.
@@ -231,30 +231,38 @@ impl<E: Engine> Checkers<E> {
         index: Index,
         fingerprint: Fingerprint,
     ) -> Checked {
-        if self.watch.has(durability::NAME) {
+        if self.enabled.has(durability::NAME) {
             return durability::acknowledged(&self.memberships, members, index, fingerprint);
         }
         Ok(())
     }
 
     /// Checks a repeated response to a command in a session.
-    pub(crate) fn repeated(&self, ticket: u64, before: &Bytes, answer: &Bytes) -> Checked {
-        if self.watch.has(sessions::NAME) { sessions::repeated(ticket, before, answer) } else { Ok(()) }
+    pub(crate) fn repeated(&self, ticket: u64, before: &Bytes, response: &Bytes) -> Checked {
+        if self.enabled.has(sessions::NAME) { sessions::repeated(ticket, before, response) } else { Ok(()) }
     }
 
     /// Checks an unexpected reply to a request in a session.
-    pub(crate) fn unanswered(
+    pub(crate) fn unexpected_reply(
         &self,
         ticket: u64,
         request: &SessionRequest,
         reply: &Result<SessionAnswer, Error>,
     ) -> Checked {
-        if self.watch.has(sessions::NAME) { sessions::unanswered(ticket, request, reply) } else { Ok(()) }
+        if self.enabled.has(sessions::NAME) {
+            sessions::unexpected_reply(ticket, request, reply)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks an admin request that was acknowledged as complete.
-    pub(crate) fn done(&self, asked: &AdminRequestRecord) -> Checked {
-        if self.watch.has(transfers::NAME) { self.transfers.done(asked) } else { Ok(()) }
+    pub(crate) fn admin_request_completed(&self, record: &AdminRequestRecord) -> Checked {
+        if self.enabled.has(transfers::NAME) {
+            self.transfers.admin_request_completed(record)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks the whole history at the end of a run, after the replicas have converged.
@@ -269,30 +277,30 @@ impl<E: Engine> Checkers<E> {
         // Removed nodes do not get the last entries.
         let reached = |member: &&Member<E>| member.running.as_ref().map(|running| running.applier.applied());
         let Some(ledger) = members.iter().max_by_key(reached).and_then(Member::ledger) else {
-            return violated("nodes run in the end", "none does".to_owned());
+            return violated("a node is running at the end of the run", "all nodes are down".to_owned());
         };
         *checks += 3 * history.operations().count() as u64;
-        if self.watch.has(sessions::NAME) {
+        if self.enabled.has(sessions::NAME) {
             *checks += session_requests.requests().count() as u64;
             sessions::ended(session_requests, ledger)?;
         }
-        if self.watch.has(memberships::NAME) {
+        if self.enabled.has(memberships::NAME) {
             *checks += admin_requests.iter().count() as u64;
             self.memberships.ended(admin_requests)?;
         }
-        if self.watch.has(digests::NAME) {
-            members.iter().try_for_each(|member| digests::ended(&member.given, ledger))?;
+        if self.enabled.has(digests::NAME) {
+            members.iter().try_for_each(|member| digests::ended(&member.initial_state, ledger))?;
         }
-        if self.watch.has(levels::NAME) {
+        if self.enabled.has(levels::NAME) {
             levels::ended(history, ledger)?;
         }
-        if self.watch.has(answers::NAME) {
+        if self.enabled.has(answers::NAME) {
             answers::ended(history, ledger)?;
         }
-        if self.watch.has(linearizability::NAME) {
+        if self.enabled.has(linearizability::NAME) {
             linearizability::ended(history)?;
         }
-        if self.watch.has(order::NAME) { order::ended(history) } else { Ok(()) }
+        if self.enabled.has(order::NAME) { order::ended(history) } else { Ok(()) }
     }
 }
 

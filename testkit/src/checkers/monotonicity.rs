@@ -30,10 +30,12 @@ impl Monotonicity {
         let Some(engine) = member.engine() else { return Ok(()) };
         let (status, seen) = (engine.standing(), &mut self.seen[at]);
         let applied = member.running.as_ref().map_or(Index::ZERO, |running| running.applier.applied());
-        let back = status.generation.round < seen.round || status.commit < seen.commit;
-        require(!back && applied >= seen.applied, "round, commit and applied never go back", || {
-            format!("node {}: {status:?}, applied {applied}, after {seen:?}", member.id)
-        })?;
+        let has_decreased = status.generation.round < seen.round || status.commit < seen.commit;
+        require(
+            !has_decreased && applied >= seen.applied,
+            "round, commit and applied never go back",
+            || format!("node {}: {status:?}, applied {applied}, after {seen:?}", member.id),
+        )?;
         let snapshot = member.disk.outline().snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
         require(snapshot >= seen.durable_snapshot, "a snapshot's mark never goes back", || {
             format!("node {}: {snapshot}", member.id)

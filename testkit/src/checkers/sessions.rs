@@ -11,25 +11,25 @@ use crate::cluster::{IN_SESSION, Ledger, SessionRequest, SessionRequests};
 pub(super) const NAME: &str = "sessions";
 
 /// Checks that a repeated response equals the earlier response.
-pub(super) fn repeated(ticket: u64, before: &Bytes, answer: &Bytes) -> Checked {
-    require(before == answer, "a repeated command is answered the same", || {
-        format!("command {} was answered {before:?}, and then {answer:?}", ticket & !IN_SESSION)
+pub(super) fn repeated(ticket: u64, before: &Bytes, response_bytes: &Bytes) -> Checked {
+    require(before == response_bytes, "a repeated command is answered the same", || {
+        format!("command {} was answered {before:?}, and then {response_bytes:?}", ticket & !IN_SESSION)
     })
 }
 
 /// Checks a reply that is neither a response to a command nor the first opening of a session.
-pub(super) fn unanswered(
+pub(super) fn unexpected_reply(
     ticket: u64,
     request: &SessionRequest,
     reply: &Result<SessionAnswer, Error>,
 ) -> Checked {
-    let (opening, known) = (request.session.is_none(), request.answer.is_some());
-    let is_to_be_expected = match reply {
+    let (opening, has_response) = (request.session.is_none(), request.answer.is_some());
+    let is_expected = match reply {
         Ok(SessionAnswer::Opened(_)) => opening,
-        Err(Error::OutcomeUnknown { .. }) => known || request.ended,
+        Err(Error::OutcomeUnknown { .. }) => has_response || request.ended,
         _ => false,
     };
-    require(is_to_be_expected, "a numbered command is answered or its session has ended", || {
+    require(is_expected, "a command in a session gets a response, or its session has ended", || {
         format!("command {} of {request:?}: {reply:?}", ticket & !IN_SESSION)
     })
 }
@@ -37,15 +37,15 @@ pub(super) fn unanswered(
 /// Checks that no command was applied twice, and that each acknowledged command is at the position in its response.
 pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
     if let Some(twice) = ledger.doubled.iter().find(|command| **command & IN_SESSION != 0) {
-        let what = format!("command {} was", twice & !IN_SESSION);
+        let what = format!("command {} was applied twice", twice & !IN_SESSION);
         return violated("no numbered command is applied twice", what);
     }
     for (ticket, request) in session_requests.requests().filter(|(_, request)| request.session.is_some()) {
-        let Some(answer) = &request.answer else { continue };
-        let response = <Ledger as StateMachine>::Response::decode(answer.clone());
+        let Some(response_bytes) = &request.answer else { continue };
+        let response = <Ledger as StateMachine>::Response::decode(response_bytes.clone());
         let position = ledger.applied.get(&ticket);
-        let is_there = response.is_ok_and(|response| position == Some(&(response.0, response.1)));
-        require(is_there, "no answered command in a session is lost", || {
+        let is_applied = response.is_ok_and(|response| position == Some(&(response.0, response.1)));
+        require(is_applied, "no answered command in a session is lost", || {
             format!("{request:?} is at {position:?}")
         })?;
     }

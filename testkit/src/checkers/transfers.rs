@@ -14,24 +14,24 @@ pub(super) const NAME: &str = "transfers";
 /// The generations that have had a leader.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    led: BTreeSet<Generation>,
+    leader_generations: BTreeSet<Generation>,
 }
 
 impl Transfers {
     pub(super) fn stepped(&mut self, status: EngineStatus) {
         if status.role == Role::Leader {
-            self.led.insert(status.generation);
+            self.leader_generations.insert(status.generation);
         }
     }
 
     /// Checks an admin request that was acknowledged as complete.
-    pub(super) fn done(&self, asked: &AdminRequestRecord) -> Checked {
-        let AdminRequest::Transfer { to } = asked.admin_request else { return Ok(()) };
-        let since = asked.generation;
-        let is_successor = |led: &Generation| {
-            to.map_or(led.round > since.round, |transfer_target| led.node == transfer_target)
+    pub(super) fn admin_request_completed(&self, record: &AdminRequestRecord) -> Checked {
+        let AdminRequest::Transfer { to } = record.admin_request else { return Ok(()) };
+        let since = record.generation;
+        let is_successor = |generation: &Generation| {
+            to.map_or(generation.round > since.round, |transfer_target| generation.node == transfer_target)
         };
-        let has_led = self.led.range(since..).any(is_successor);
-        require(has_led, "a completed leadership transfer has changed the leader", || format!("{asked:?}"))
+        let has_led = self.leader_generations.range(since..).any(is_successor);
+        require(has_led, "a completed leadership transfer has changed the leader", || format!("{record:?}"))
     }
 }

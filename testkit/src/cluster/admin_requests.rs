@@ -8,20 +8,20 @@ use node::AdminRequest;
 /// All admin requests, by ticket.
 #[derive(Clone, Debug, Default)]
 pub struct AdminRequests {
-    pub(crate) asked: BTreeMap<u64, AdminRequestRecord>,
+    pub(crate) records: BTreeMap<u64, AdminRequestRecord>,
 }
 
 /// One admin request, with its context and its outcome.
 #[derive(Clone, Debug)]
 pub struct AdminRequestRecord {
     /// The node that received the request, and that node's incarnation.
-    pub(crate) of: (NodeId, u64),
+    pub(crate) receiver: (NodeId, u64),
     /// The generation of the receiving node at the time of the request.
     pub generation: Generation,
     /// The request.
     pub admin_request: AdminRequest,
     /// Whether the request removes the node that was the leader at the time.
-    pub(crate) of_leader: bool,
+    pub(crate) removes_leader: bool,
     /// The members that the request removes from the receiving node's membership.
     pub(crate) leaving: Vec<NodeId>,
     /// The outcome, or `None` while the request is open. The outcome is unknown if the receiving node has crashed.
@@ -31,22 +31,22 @@ pub struct AdminRequestRecord {
 impl AdminRequests {
     /// Returns the admin requests in the order of submission.
     pub fn iter(&self) -> impl Iterator<Item = &AdminRequestRecord> {
-        self.asked.values()
+        self.records.values()
     }
 
     /// Returns the requests without an outcome.
     pub(crate) fn open(&self) -> impl Iterator<Item = &AdminRequestRecord> {
-        self.iter().filter(|asked| asked.end.is_none())
+        self.iter().filter(|record| record.end.is_none())
     }
 
     /// Returns whether some request may add `node` again: an open request, or a request after ticket `after` that was not rejected.
     pub(crate) fn may_add_again(&self, node: NodeId, after: u64) -> bool {
-        let may = |ticket: u64, asked: &AdminRequestRecord| match &asked.end {
+        let may_have_effect = |ticket: u64, record: &AdminRequestRecord| match &record.end {
             None => true,
             Some(Ok(())) => ticket > after,
             Some(Err(error)) => ticket > after && error.may_have_happened(),
         };
-        let adds = |asked: &AdminRequestRecord| match &asked.admin_request {
+        let adds = |record: &AdminRequestRecord| match &record.admin_request {
             AdminRequest::AddLearner { node: added, .. }
             | AdminRequest::Promote { node: added }
             | AdminRequest::Readmit { node: added, .. } => *added == node,
@@ -55,12 +55,12 @@ impl AdminRequests {
                 false
             }
         };
-        self.asked.iter().any(|(ticket, asked)| may(*ticket, asked) && adds(asked))
+        self.records.iter().any(|(ticket, record)| may_have_effect(*ticket, record) && adds(record))
     }
 
     /// Ends the open requests of a crashed incarnation with an unknown outcome.
-    pub(crate) fn lose(&mut self, node: (NodeId, u64)) {
-        let lost = self.asked.values_mut().filter(|asked| asked.of == node && asked.end.is_none());
-        lost.for_each(|asked| asked.end = Some(Err(Error::OutcomeUnknown { reason: "its node is gone" })));
+    pub(crate) fn abandon_open(&mut self, node: (NodeId, u64)) {
+        let lost = self.records.values_mut().filter(|record| record.receiver == node && record.end.is_none());
+        lost.for_each(|record| record.end = Some(Err(Error::OutcomeUnknown { reason: "its node is gone" })));
     }
 }

@@ -30,7 +30,7 @@ pub struct Disk {
     /// The corruption of synced data since the last start.
     pub(crate) damaged: Option<DiskFault>,
     /// The durable contents of the disk that this disk replaced.
-    before: Option<Image>,
+    replaced_image: Option<Image>,
     /// Whether the disk reports that it replaced a lost disk. Its node then rejoins without an operator.
     pub(crate) is_substitute: bool,
     /// Whether the node of a substitute disk has become a voter again.
@@ -55,10 +55,11 @@ impl Disk {
     /// Opens the disk for a starting node. On a medium, also checks the recovered log and snapshot against the model.
     pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, StartFailure> {
         let Some(backing) = &mut self.backing else {
-            let store = StoreId(u128::from(identity.node.0) | u128::from(self.before.is_some()) << 64);
-            let outline = self.outline().clone();
+            let store =
+                StoreId(u128::from(identity.node.0) | u128::from(self.replaced_image.is_some()) << 64);
+            let summary = self.outline().clone();
             let is_substitute = self.is_substitute;
-            return Ok(Recovered { store, outline, is_substitute, notes: Vec::new() });
+            return Ok(Recovered { store, outline: summary, is_substitute, notes: Vec::new() });
         };
         let opened = backing.open(identity).map_err(StartFailure::Refused)?;
         let found = Image::of(opened.recovered.outline.clone(), opened.entries);
@@ -68,9 +69,9 @@ impl Disk {
         }
         let newest = |snapshot: &Option<(SnapshotMark, Bytes)>| snapshot.as_ref().map(|(mark, _)| mark.index);
         if newest(&opened.snapshot) < newest(&self.snapshot) {
-            let (found, kept) = (newest(&opened.snapshot), newest(&self.snapshot));
+            let (found, expected) = (newest(&opened.snapshot), newest(&self.snapshot));
             return Err(StartFailure::Wrong(format!(
-                "the snapshot at {kept:?} was finished; found: {found:?}"
+                "the snapshot at {expected:?} was finished; found: {found:?}"
             )));
         }
         (self.writes.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
@@ -86,7 +87,7 @@ impl Disk {
         self.deferred.merge(batch);
         if lazy {
             // A medium writes lazy operations, but does not sync them.
-            self.backing.as_mut().map_or(Ok(None), |backing| backing.work())?;
+            self.backing.as_mut().map_or(Ok(None), |backing| backing.perform_writes())?;
         } else {
             self.writes.pending.push_back((seq, std::mem::take(&mut self.deferred)));
         }
@@ -103,7 +104,7 @@ impl Disk {
         let Some((oldest, _)) = self.writes.pending.front() else { return Ok(None) };
         let mut upto = *oldest;
         if let Some(backing) = &mut self.backing {
-            match backing.work() {
+            match backing.perform_writes() {
                 Ok(Some(durable)) if durable >= upto => upto = durable,
                 Ok(_) => return Ok(None),
                 Err(error) => {
@@ -125,13 +126,13 @@ impl Disk {
 
     /// Simulates a power loss. A random prefix of the writes in flight survives.
     pub(crate) fn crash(&mut self, random: &mut Random) {
-        let survive = random.below(self.writes.pending.len() as u64 + 1) as usize;
+        let surviving_writes = random.below(self.writes.pending.len() as u64 + 1) as usize;
         self.deferred = Batch::new();
         if let Some(backing) = &mut self.backing {
             backing.crash(random);
             self.interrupt();
         } else {
-            self.writes.crash(survive);
+            self.writes.crash(surviving_writes);
         }
     }
 
@@ -153,10 +154,10 @@ impl Disk {
     }
 
     /// Stores a snapshot, unless a newer snapshot is stored.
-    pub(crate) fn keep(&mut self, mark: SnapshotMark, bytes: Bytes) -> Result<(), StorageError> {
+    pub(crate) fn store_snapshot(&mut self, mark: SnapshotMark, bytes: Bytes) -> Result<(), StorageError> {
         if self.snapshot.as_ref().is_none_or(|(old, _)| old.index <= mark.index) {
             if let Some(backing) = &mut self.backing {
-                backing.keep(&mark, &bytes)?;
+                backing.store_snapshot(&mark, &bytes)?;
             }
             self.snapshot = Some((mark, bytes));
         }
@@ -167,8 +168,8 @@ impl Disk {
     pub(crate) fn wipe(&mut self, rng: &mut Random) {
         self.close();
         self.inject(DiskFault::Wiped, rng);
-        let before = Some(std::mem::take(&mut self.writes.durable));
-        *self = Self { backing: self.backing.take(), before, ..Self::default() };
+        let replaced_image = Some(std::mem::take(&mut self.writes.durable));
+        *self = Self { backing: self.backing.take(), replaced_image, ..Self::default() };
     }
 
     /// Injects a fault. Returns false if this disk does not support the fault.
@@ -194,7 +195,7 @@ impl Disk {
 
     /// Returns the durable contents of this disk, and of the disk that it replaced.
     pub(crate) fn images(&self) -> impl Iterator<Item = &Image> {
-        std::iter::once(&self.writes.durable).chain(&self.before)
+        std::iter::once(&self.writes.durable).chain(&self.replaced_image)
     }
 
     /// Returns the summary of the durable log.

@@ -100,16 +100,16 @@ impl History {
         }
     }
 
-    /// Records the response to a read, and returns its coverage mark. `alone` says whether the node is a quorum by itself.
-    pub(crate) fn read_answered(
+    /// Records the response to a read, and returns its coverage mark. `is_sole_quorum` says whether the node is a quorum by itself.
+    pub(crate) fn end_read(
         &mut self,
         op: OpId,
         now: Time,
         seen: u64,
         value: Option<u64>,
-        alone: bool,
+        is_sole_quorum: bool,
     ) -> &'static str {
-        let asked = self.operations.get(&op).map(|it| (it.kind, it.invoked == now && !alone));
+        let asked = self.operations.get(&op).map(|it| (it.kind, it.invoked == now && !is_sole_quorum));
         self.end(op, now, Result::Read { seen, value });
         match asked {
             Some((Kind::Read { level: ReadLevel::Lease, .. }, true)) => "reads out of a lease",
@@ -127,12 +127,12 @@ impl History {
     }
 
     /// Returns the node that received the operation.
-    pub(crate) fn asked(&self, op: OpId) -> Option<NodeId> {
+    pub(crate) fn receiver_of(&self, op: OpId) -> Option<NodeId> {
         self.operations.get(&op).map(|it| it.asked.0)
     }
 
     /// Ends the open operations of a crashed incarnation with an unknown outcome.
-    pub(crate) fn lose(&mut self, asked: (NodeId, u64), now: Time) {
+    pub(crate) fn abandon_open(&mut self, asked: (NodeId, u64), now: Time) {
         let lost = self.operations.iter().filter(|(_, it)| it.asked == asked && it.result == Result::Open);
         for op in lost.map(|(op, _)| *op).collect::<Vec<_>>() {
             self.end(op, now, Result::Unknown);

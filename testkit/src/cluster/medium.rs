@@ -54,9 +54,9 @@ pub(crate) trait Backing: fmt::Debug {
     fn open(&mut self, identity: &Identity) -> Result<Opened, StorageError>;
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError>;
     /// Performs the submitted writes. Returns the last durable write, if the log reports any.
-    fn work(&mut self) -> Result<Option<WriteSeq>, StorageError>;
+    fn perform_writes(&mut self) -> Result<Option<WriteSeq>, StorageError>;
     fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
-    fn keep(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError>;
+    fn store_snapshot(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError>;
     fn crash(&mut self, random: &mut Random);
     /// Closes the log, as at a clean shutdown.
     fn close(&mut self);
@@ -99,7 +99,7 @@ impl<M: Medium> Backing for OnMedium<M> {
         self.log.as_mut().map_or(Ok(()), |log| log.submit(seq, batch))
     }
 
-    fn work(&mut self) -> Result<Option<WriteSeq>, StorageError> {
+    fn perform_writes(&mut self) -> Result<Option<WriteSeq>, StorageError> {
         let Some(log) = &mut self.log else { return Ok(None) };
         match log.poll_durable(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(durable) => durable.map(Some),
@@ -111,7 +111,7 @@ impl<M: Medium> Backing for OnMedium<M> {
         self.log.as_ref().map_or(Ok(Vec::new()), |log| expect_ready(log.reader().read(range, bytes_max)))
     }
 
-    fn keep(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError> {
+    fn store_snapshot(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError> {
         let Some(log) = &self.log else { return Ok(()) };
         let snapshots = log.snapshots();
         expect_ready(async {
@@ -123,7 +123,7 @@ impl<M: Medium> Backing for OnMedium<M> {
 
     fn crash(&mut self, random: &mut Random) {
         self.medium.let_power_fail_after(random.below(6));
-        drop(self.work()); // the power fails during these writes
+        drop(self.perform_writes()); // the power fails during these writes
         self.medium.crash();
         self.log = None;
     }

@@ -11,7 +11,7 @@ use node::{Applier, ApplyWork, NodeConfig, Replica, ReplicaSetup};
 
 use super::disk::{Disk, StartFailure};
 use super::machine::Ledger;
-use super::parts;
+use super::split_snapshot;
 use crate::Random;
 
 /// The number of a client's operation. It is also the ticket of the proposal or read.
@@ -47,7 +47,7 @@ pub struct Member<E: Engine> {
     engine: E::Options,
     initial_members: Membership,
     /// The initial state of the state machine at each start.
-    pub(crate) given: Ledger,
+    pub(crate) initial_state: Ledger,
     random: Random,
 }
 
@@ -98,7 +98,7 @@ impl<E: Engine> Member<E> {
             config,
             engine,
             initial_members,
-            given: Ledger::default(),
+            initial_state: Ledger::default(),
             random,
         }
     }
@@ -150,7 +150,8 @@ impl<E: Engine> Member<E> {
     pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), StartFailure> {
         self.incarnation += 1;
         let wrong = |what: String| StartFailure::Wrong(what);
-        let cluster = ClusterName::new("simulated").ok_or_else(|| wrong("a good name".to_owned()))?;
+        let cluster =
+            ClusterName::new("simulated").ok_or_else(|| wrong("the cluster name is invalid".to_owned()))?;
         let incarnation = Incarnation(self.id.0 << 32 | self.incarnation);
         let mut identity =
             Identity { cluster, node: self.id, engine: E::NAME, store: StoreId::default(), incarnation };
@@ -158,13 +159,14 @@ impl<E: Engine> Member<E> {
         identity.store = recovered.store;
         // A later start runs the same version or a newer version.
         let version = (now.0 / VERSION_EVERY_NANOS) as u32;
-        let begins =
+        let membership =
             recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
-        let mut applier = Applier::new(Ledger { runs: version, ..self.given.clone() }, begins.clone());
+        let mut applier =
+            Applier::new(Ledger { runs: version, ..self.initial_state.clone() }, membership.clone());
         let snapshot = self.disk.snapshot().cloned();
         if let Some((mark, bytes)) = &snapshot {
-            let (mut own, _) = parts(bytes, has_workload);
-            applier.restore(mark.clone(), &mut own).map_err(|failure| wrong(failure.0))?;
+            let (mut node_part, _) = split_snapshot(bytes, has_workload);
+            applier.restore(mark.clone(), &mut node_part).map_err(|failure| wrong(failure.0))?;
         }
         let setup = ReplicaSetup {
             identity,
@@ -206,11 +208,11 @@ impl<E: Engine> Member<E> {
 
     /// Returns engines recovered from the node's current disk and from the disk that it lost. They show what the node would know after a
     /// power loss, and what it had promised earlier.
-    pub(crate) fn remembered(&self) -> impl Iterator<Item = E> {
+    pub(crate) fn recovered_engines(&self) -> impl Iterator<Item = E> {
         self.disk.images().filter_map(|image| self.recovered(image.outline()))
     }
 
-    fn recovered(&self, outline: &LogSummary) -> Option<E> {
+    fn recovered(&self, summary: &LogSummary) -> Option<E> {
         let setup = consensus_api::Setup {
             node: self.id,
             founders: self.initial_members.clone(),
@@ -220,7 +222,7 @@ impl<E: Engine> Member<E> {
             flow: self.config.flow(),
             options: self.engine.clone(),
         };
-        E::recover(setup, &node::outline_of_engine(outline)?).ok()
+        E::recover(setup, &node::outline_of_engine(summary)?).ok()
     }
 
     /// Returns the id of the node's disk, while the node is running.

@@ -44,6 +44,7 @@ impl SessionRequests {
         self.requests.values().all(|request| request.answer.is_some() || request.ended)
     }
 
+    /// Records a client's next request, and returns its ticket. Returns `None` if the client has too many requests in flight.
     pub(crate) fn begin(&mut self, client: u64) -> Option<u64> {
         let session = *self.clients.entry(client).or_default();
         let of_session = |request: &&Request| request.client == client && request.session == session;
@@ -59,6 +60,7 @@ impl SessionRequests {
         Some(ticket)
     }
 
+    /// Returns the lowest sequence number without a response in `session`, or `u64::MAX` if there is none.
     pub(crate) fn lowest_open(&self, session: SessionId) -> u64 {
         let open = |request: &&Request| request.session == Some(session) && request.answer.is_none();
         let lowest = self.requests.values().filter(open).map(|request| request.sequence).min();
@@ -68,6 +70,9 @@ impl SessionRequests {
     pub(crate) fn end_session(&mut self, session: SessionId) {
         let of_session = self.requests.values_mut().filter(|request| request.session == Some(session));
         of_session.filter(|request| request.answer.is_none()).for_each(|request| request.ended = true);
-        self.clients.values_mut().filter(|of| **of == Some(session)).for_each(|of| *of = None);
+        self.clients
+            .values_mut()
+            .filter(|current| **current == Some(session))
+            .for_each(|current| *current = None);
     }
 }

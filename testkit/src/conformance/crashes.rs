@@ -4,8 +4,8 @@ use std::task::{Context, Poll, Waker};
 
 use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
 
-use super::driven_log::Driven;
-use super::log_storage::{ATOMIC, DURABLE, POISONED, diagnose};
+use super::driven_log::DrivenLog;
+use super::log_storage::{ATOMIC, DURABLE, POISONED, check_prefix_of_batches};
 use super::workload::batches;
 use super::{Broken, panic_on_violation, require};
 
@@ -65,7 +65,7 @@ where
     for fails_at in 1..=OPERATIONS_MAX {
         let mut open = fresh();
         let (durable, finished) = match open(Some(fails_at)) {
-            Ok(log) => run(log, &batches)?,
+            Ok(log) => write_until_power_fails(log, &batches)?,
             Err(_) => (0, false),
         };
         let log = open(None).map_err(|error| {
@@ -74,7 +74,8 @@ where
                 format!("after a crash in operation {fails_at} the log cannot be opened: {error}"),
             )
         })?;
-        let found = Driven::attach(log, ATOMIC).and_then(|log| diagnose(&log, &batches, durable));
+        let found =
+            DrivenLog::attach(log, ATOMIC).and_then(|log| check_prefix_of_batches(&log, &batches, durable));
         found.map_err(|broken| {
             Broken::new(broken.promise, format!("a crash in operation {fails_at}: {}", broken.what))
         })?;
@@ -88,20 +89,20 @@ where
 }
 
 /// Writes the batches until the power fails. Returns the number of batches reported durable, and whether all batches were written.
-fn run<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(usize, bool), Broken> {
-    let Ok(mut log) = Driven::attach(log, DURABLE) else { return Ok((0, false)) };
-    let mut numbers: Vec<WriteSeq> = Vec::new();
+fn write_until_power_fails<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(usize, bool), Broken> {
+    let Ok(mut log) = DrivenLog::attach(log, DURABLE) else { return Ok((0, false)) };
+    let mut submitted_seqs: Vec<WriteSeq> = Vec::new();
     for (at, batch) in batches.iter().enumerate() {
         let submitted = log.submit(batch.clone());
         // Alternates between single writes and pipelined writes.
         let settles = at % 5 < 2 || at + 1 == batches.len();
-        let went_well = submitted.is_ok_and(|seq| {
-            numbers.push(seq);
+        let is_ok = submitted.is_ok_and(|seq| {
+            submitted_seqs.push(seq);
             !settles || log.settle().is_ok()
         });
-        if !went_well {
-            let durable = numbers.iter().filter(|seq| **seq <= log.durable()).count();
-            stays_poisoned(log.storage(), batch)?;
+        if !is_ok {
+            let durable = submitted_seqs.iter().filter(|seq| **seq <= log.durable()).count();
+            check_stays_poisoned(log.storage(), batch)?;
             return Ok((durable, false));
         }
     }
@@ -109,15 +110,17 @@ fn run<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(usize, bool), Broken
 }
 
 /// Checks that every call fails after a failed write.
-fn stays_poisoned<S: LogStorage>(log: &mut S, batch: &Batch) -> Result<(), Broken> {
+fn check_stays_poisoned<S: LogStorage>(log: &mut S, batch: &Batch) -> Result<(), Broken> {
     for seq in 1..=3 {
         // The first error may have come from `submit`, so `poll_durable` may still have to report the cause.
         let poll = log.poll_durable(&mut Context::from_waker(Waker::noop()));
         require(matches!(poll, Poll::Ready(Err(_))), POISONED, || {
-            format!("after a failed write, durability was polled for and it returned {poll:?}, not an error")
+            format!("after a failed write, `poll_durable` returned {poll:?}, not an error")
         })?;
         let submitted = log.submit(WriteSeq(1_000_000 + seq), batch.clone());
-        require(submitted.is_err(), POISONED, || "after a failed write, another batch was taken".to_owned())?;
+        require(submitted.is_err(), POISONED, || {
+            "after a failed write, another batch was accepted".to_owned()
+        })?;
     }
     Ok(())
 }

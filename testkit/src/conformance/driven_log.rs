@@ -1,4 +1,4 @@
-//! [`Driven`]: drives a log under test as a node would. [`LogLocation`] opens and reopens that log.
+//! [`DrivenLog`]: drives a log under test as a node would. [`LogLocation`] opens and reopens that log.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -31,12 +31,12 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     }
 
     /// Opens the log and attaches it.
-    pub(crate) fn open(&mut self) -> Result<Driven<S>, Broken> {
-        Driven::attach((self.open)(), self.promise)
+    pub(crate) fn open(&mut self) -> Result<DrivenLog<S>, Broken> {
+        DrivenLog::attach((self.open)(), self.promise)
     }
 
     /// Closes and reopens the log. Returns a volatile log unchanged.
-    pub(crate) fn reopen(&mut self, log: Driven<S>) -> Result<Driven<S>, Broken> {
+    pub(crate) fn reopen(&mut self, log: DrivenLog<S>) -> Result<DrivenLog<S>, Broken> {
         if !self.reopens {
             return Ok(log);
         }
@@ -45,15 +45,15 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     }
 
     /// Compares the log with the model, before and after reopening it.
-    pub(crate) fn verify(&mut self, mut log: Driven<S>, model: &Model) -> Result<Driven<S>, Broken> {
+    pub(crate) fn verify(&mut self, mut log: DrivenLog<S>, model: &Model) -> Result<DrivenLog<S>, Broken> {
         log.settle()?;
         let difference = model.difference_of_entries(&log.entries()?);
         require(difference.is_none(), self.promise, || difference.unwrap_or_default())?;
         let log = self.reopen(log)?;
         if self.reopens {
-            let difference = model.difference(&log.outline, &log.entries()?);
+            let difference = model.difference(&log.summary, &log.entries()?);
             require(difference.is_none(), self.promise, || {
-                format!("after it was opened again, {}", difference.unwrap_or_default())
+                format!("after the log was reopened, {}", difference.unwrap_or_default())
             })?;
         }
         Ok(log)
@@ -61,29 +61,29 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
 }
 
 /// An attached log, with the sequence numbers of its writes.
-pub(crate) struct Driven<S> {
+pub(crate) struct DrivenLog<S> {
     log: S,
     promise: &'static str,
     pub(crate) store: StoreId,
-    pub(crate) outline: LogSummary,
+    pub(crate) summary: LogSummary,
     submitted: WriteSeq,
     /// The last batch that is not lazy. It must become durable without a further batch.
     last_synced: WriteSeq,
     durable: WriteSeq,
 }
 
-impl<S: LogStorage> Driven<S> {
+impl<S: LogStorage> DrivenLog<S> {
     /// Attaches a log under the suites' identity.
     pub(crate) fn attach(mut log: S, promise: &'static str) -> Result<Self, Broken> {
         let attached = log.attach(&identity());
         let recovered =
             attached.map_err(|error| Broken::new(promise, format!("the log cannot be attached: {error}")))?;
-        let (store, outline) = (recovered.store, recovered.outline);
+        let (store, summary) = (recovered.store, recovered.outline);
         Ok(Self {
             log,
             promise,
             store,
-            outline,
+            summary,
             submitted: WriteSeq(0),
             last_synced: WriteSeq(0),
             durable: WriteSeq(0),
@@ -120,11 +120,11 @@ impl<S: LogStorage> Driven<S> {
             let (durable, submitted) = (self.durable.0, self.submitted.0);
             Broken::new(self.promise, format!("durable up to {durable}, waiting for {submitted}: {what}"))
         })?;
-        self.take_report(seq)?;
+        self.record_durable(seq)?;
         Ok(seq)
     }
 
-    fn take_report(&mut self, seq: WriteSeq) -> Result<(), Broken> {
+    fn record_durable(&mut self, seq: WriteSeq) -> Result<(), Broken> {
         let (durable, submitted) = (self.durable, self.submitted);
         require(seq >= durable && seq <= submitted, ORDERED, || {
             format!(
@@ -149,7 +149,7 @@ impl<S: LogStorage> Driven<S> {
         while self.durable < self.submitted {
             match wait_up_to(LAZY_TIMEOUT, poll_fn(|cx| self.log.poll_durable(cx))) {
                 None => break,
-                Some(Ok(seq)) => self.take_report(seq)?,
+                Some(Ok(seq)) => self.record_durable(seq)?,
                 Some(Err(error)) => return Err(Broken::new(self.promise, error.to_string())),
             }
         }

@@ -90,22 +90,24 @@ pub fn durable_before_send<E: Engine>(options: &E::Options) -> Result<(), Broken
         if let Some((index, entry)) = newest {
             let holds = |node: &NodeId| {
                 let on_disk = bench.member(*node).disk.durable().entries().get(index);
-                on_disk.is_some_and(|held| held.proposal == entry.proposal && held.checksum == entry.checksum)
+                on_disk.is_some_and(|stored| {
+                    stored.proposal == entry.proposal && stored.checksum == entry.checksum
+                })
             };
-            let held = bench.nodes().iter().filter(|node| holds(node)).count();
-            require(held >= majority, DURABLE_BEFORE_SEND, || {
-                format!("entry {index} is committed, and on {held} disks")
+            let disk_count = bench.nodes().iter().filter(|node| holds(node)).count();
+            require(disk_count >= majority, DURABLE_BEFORE_SEND, || {
+                format!("entry {index} is committed, and on {disk_count} disks")
             })?;
         }
         let Some(leader) = bench.leader() else { return Ok(()) };
         let round = round_of(bench, leader);
-        let remembers = |node: &NodeId| {
+        let has_round = |node: &NodeId| {
             recover::<E>(*node, bench.member(*node).disk.durable().outline(), options)
                 .is_ok_and(|engine| engine.standing().generation.round >= round)
         };
-        let remembering = bench.nodes().iter().filter(|node| remembers(node)).count();
-        require(remembering >= majority, DURABLE_BEFORE_SEND, || {
-            format!("node {leader} leads round {round}, which {remembering} disks know")
+        let disks_with_round = bench.nodes().iter().filter(|node| has_round(node)).count();
+        require(disks_with_round >= majority, DURABLE_BEFORE_SEND, || {
+            format!("node {leader} leads round {round}, which {disks_with_round} disks know")
         })
     })
 }
@@ -116,7 +118,7 @@ fn round_of<E: Engine>(bench: &Workbench<E>, node: NodeId) -> u64 {
 
 fn recover<E: Engine>(
     node: NodeId,
-    outline: &LogSummary,
+    summary: &LogSummary,
     options: &E::Options,
 ) -> Result<E, consensus_api::StartError> {
     let setup = Setup {
@@ -128,7 +130,7 @@ fn recover<E: Engine>(
         flow: consensus_api::FlowLimits::default(),
         options: options.clone(),
     };
-    E::recover(setup, outline)
+    E::recover(setup, summary)
 }
 
 /// Checks that the same choices lead to the same state, and that a clone behaves like the original.
@@ -180,37 +182,35 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
     for seed in 0..SEEDS {
         let mut bench = Workbench::<E>::new(3, options.clone(), seed);
         for node in bench.nodes() {
-            let asked = bench.member(node).proposals.len();
+            let before_request = bench.member(node).proposals.len();
             bench.propose(node, b"early");
-            require(bench.member(node).proposals.len() == asked + 1, EVERY_REQUEST_IS_ANSWERED, || {
-                format!("node {node} reports no outcome for a proposal")
-            })?;
+            require(
+                bench.member(node).proposals.len() == before_request + 1,
+                EVERY_REQUEST_IS_ANSWERED,
+                || format!("node {node} reports no outcome for a proposal"),
+            )?;
         }
-        let proposer = settled(&mut bench)?;
+        let proposer = await_proposer(&mut bench)?;
         bench.propose(proposer, b"late");
-        read_sees_what_was_committed(&mut bench, proposer, seed)?;
+        check_read_index(&mut bench, proposer, seed)?;
         let accepted =
             bench.member(proposer).proposals.last().map(|(proposal, outcome)| (*proposal, *outcome));
-        let is_there =
+        let is_committed =
             |proposal: ProposalId| bench.committed().values().any(|entry| entry.proposal == proposal);
         let answered = match accepted {
-            Some((proposal, Outcome::Accepted(_))) => is_there(proposal),
+            Some((proposal, Outcome::Accepted(_))) => is_committed(proposal),
             _ => false,
         };
         require(answered, EVERY_REQUEST_IS_ANSWERED, || {
             format!("seed {seed}: a proposal to node {proposer}: {accepted:?}")
         })?;
-        read_sees_what_was_committed(&mut bench, proposer, seed)?;
+        check_read_index(&mut bench, proposer, seed)?;
     }
     Ok(())
 }
 
 /// Reads on `node`, and checks that the read index covers all entries that were committed when the read began.
-fn read_sees_what_was_committed<E: Engine>(
-    bench: &mut Workbench<E>,
-    node: NodeId,
-    seed: u64,
-) -> Result<(), Broken> {
+fn check_read_index<E: Engine>(bench: &mut Workbench<E>, node: NodeId, seed: u64) -> Result<(), Broken> {
     let committed = bench.committed().keys().last().copied().unwrap_or(Index::ZERO);
     let before = bench.member(node).reads.len();
     bench.choose(&Choice::Read(node));
@@ -218,15 +218,15 @@ fn read_sees_what_was_committed<E: Engine>(
         bench.settle_without(|_, _| false, PACKETS_MAX);
         bench.pass(Duration::from_millis(100));
     }
-    let answers = &bench.member(node).reads[before..];
-    let seen = matches!(answers, [(_, Ok(index))] if *index >= committed);
+    let responses = &bench.member(node).reads[before..];
+    let seen = matches!(responses, [(_, Ok(index))] if *index >= committed);
     require(seen, EVERY_REQUEST_IS_ANSWERED, || {
-        format!("seed {seed}: a read at node {node}, with entry {committed} committed: {answers:?}")
+        format!("seed {seed}: a read at node {node}, with entry {committed} committed: {responses:?}")
     })
 }
 
 /// Runs a healthy cluster until a member accepts proposals. Returns that member.
-fn settled<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken> {
+fn await_proposer<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken> {
     for _ in 0..200 {
         bench.pass(Duration::from_millis(100));
         bench.settle_without(|_, _| false, PACKETS_MAX);
@@ -247,23 +247,24 @@ fn settled<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken> {
 pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let initial_members = Membership::of_voters((1..=3).map(NodeId)).expect("a few members");
     let node = NodeId(1);
-    let mut engine = recover::<E>(node, &LogSummary::default(), options)
-        .map_err(|error| Broken::new(COMPLETE, format!("an empty log cannot be started on: {error}")))?;
+    let mut engine = recover::<E>(node, &LogSummary::default(), options).map_err(|error| {
+        Broken::new(COMPLETE, format!("the engine cannot start on an empty log: {error}"))
+    })?;
     let proposal = |sequence| ProposalId { node, incarnation: consensus_api::Incarnation(1), sequence };
     let transfer = Event::TransferLeadership { proposal: proposal(1), to: Some(NodeId(2)) };
     let change = Event::ChangeMembership { proposal: proposal(2), membership: initial_members };
-    let able = [E::CAPABILITIES.leadership_transfer, E::CAPABILITIES.membership_change];
-    for (event, able) in [transfer, change].into_iter().zip(able) {
-        let (asked, mut effects) = (format!("{event:?}"), Effects::new());
+    let is_supported = [E::CAPABILITIES.leadership_transfer, E::CAPABILITIES.membership_change];
+    for (event, is_supported) in [transfer, change].into_iter().zip(is_supported) {
+        let (event_text, mut effects) = (format!("{event:?}"), Effects::new());
         engine.step(Time(2_000_000_000), event, &mut effects);
         let unsupported = |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Unsupported(_)));
         let reported = effects.proposals.last().map(|(_, outcome)| *outcome);
-        let answered = if able {
+        let answered = if is_supported {
             !reported.is_some_and(|it| unsupported(&it))
         } else {
             reported.is_some_and(|it| unsupported(&it))
         };
-        require(answered, COMPLETE, || format!("{asked} with {:?}: {reported:?}", E::CAPABILITIES))?;
+        require(answered, COMPLETE, || format!("{event_text} with {:?}: {reported:?}", E::CAPABILITIES))?;
     }
     Ok(())
 }
@@ -274,7 +275,7 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
 /// The function that evaluates no invariant.
 pub fn checked<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let mut bench = Workbench::<E>::new(3, options.clone(), 7);
-    settled(&mut bench)?;
+    await_proposer(&mut bench)?;
     let engines: Vec<E> =
         bench.nodes().iter().filter_map(|node| bench.member(*node).engine.clone()).collect();
     let engine = &engines[0];

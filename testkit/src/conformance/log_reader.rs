@@ -8,7 +8,7 @@ use std::thread;
 use consensus_api::{Batch, Entry, Index, LogStorage, Op};
 
 use super::Broken;
-use super::driven_log::{Driven, read};
+use super::driven_log::{DrivenLog, read};
 use super::workload::{entry, puts};
 use crate::model::Model;
 
@@ -22,9 +22,9 @@ const BYTES_MAX: &str = "LogReader::read (bytes_max)";
 pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut model = Model::default();
     let mut open = fresh();
-    let mut log = Driven::attach(open(), BYTES_MAX)?;
-    let there = [(1, 0), (2, 3_000), (3, 70_000), (4, 10), (7, 500), (8, 1 << 20), (9, 1), (12, 90)];
-    log.write(there.map(|(index, bytes)| Op::Put(entry(index, 1, bytes))), &mut model)?;
+    let mut log = DrivenLog::attach(open(), BYTES_MAX)?;
+    let entry_sizes = [(1, 0), (2, 3_000), (3, 70_000), (4, 10), (7, 500), (8, 1 << 20), (9, 1), (12, 90)];
+    log.write(entry_sizes.map(|(index, bytes)| Op::Put(entry(index, 1, bytes))), &mut model)?;
     log.settle()?;
     for (first, end) in [(0, u64::MAX), (1, 5), (3, 4), (4, 8), (5, 7), (5, 13), (9, 9), (13, 20)] {
         for limit in [0, 1, 71, 200, 4_000, 100_000, 1 << 21, usize::MAX] {
@@ -43,10 +43,10 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
     let is_prefix = found.len() <= expected.len()
         && found.iter().zip(expected).all(|(found, expected)| found == *expected);
     if !is_prefix {
-        return Err(format!("{found:?} is not how {expected:?} begins"));
+        return Err(format!("{found:?} is not a prefix of {expected:?}"));
     }
     if found.is_empty() && !expected.is_empty() {
-        return Err("it returned nothing, though there is an entry".to_owned());
+        return Err("the read returned nothing, although the range has an entry".to_owned());
     }
     let bytes = |entries: &[Entry]| entries.iter().map(Entry::record_len).sum::<usize>();
     let before_last = bytes(&found[..found.len().saturating_sub(1)]);
@@ -58,7 +58,7 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
     }
     match expected.get(found.len()) {
         Some(next) if bytes(found) + next.record_len() <= limit => {
-            Err(format!("it stopped before {next:?}, which fits"))
+            Err(format!("the read stopped before {next:?}, which fits"))
         }
         _ => Ok(()),
     }
@@ -71,13 +71,13 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
 pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     const ROUNDS: u64 = 60;
     let mut open = fresh();
-    let mut log = Driven::attach(open(), WHOLE_BATCHES)?;
-    let (beside, ended) = (log.reader(), AtomicBool::new(false));
+    let mut log = DrivenLog::attach(open(), WHOLE_BATCHES)?;
+    let (concurrent_reader, ended) = (log.reader(), AtomicBool::new(false));
     thread::scope(|scope| {
         let reading = scope.spawn(|| {
             let mut seen = 0;
             while !ended.load(Ordering::Acquire) {
-                seen = round_of(&read(&beside, 0, 100, usize::MAX)?, seen)?;
+                seen = round_of(&read(&concurrent_reader, 0, 100, usize::MAX)?, seen)?;
                 thread::yield_now();
             }
             Ok(())

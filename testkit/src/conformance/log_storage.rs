@@ -8,7 +8,7 @@ use consensus_api::{
     Batch, ClusterName, EngineName, Identity, Incarnation, Index, LogStorage, LogSummary, NodeId, Op,
 };
 
-use super::driven_log::{Driven, LogLocation};
+use super::driven_log::{DrivenLog, LogLocation};
 use super::log_reader::{bytes_max, whole_batches};
 use super::workload::{batches, entry, generation, identity, mark, puts};
 use super::{Broken, require};
@@ -32,7 +32,7 @@ pub fn all<O: FnMut() -> S, S: LogStorage>(mut fresh: impl FnMut() -> O) -> Resu
     durable(fresh)?;
     atomic(fresh)?;
     attached(fresh)?;
-    live(fresh, true)?;
+    check_while_open(fresh, true)?;
     lazy(fresh)?;
     any_sequence(fresh)
 }
@@ -46,10 +46,13 @@ pub fn all_volatile<S: LogStorage>(mut make: impl FnMut() -> S) -> Result<(), Br
         let mut log = Some(make());
         move || log.take().expect("a volatile log is opened only once")
     };
-    live(&mut fresh, false)
+    check_while_open(&mut fresh, false)
 }
 
-fn live<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O, reopens: bool) -> Result<(), Broken> {
+fn check_while_open<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+    reopens: bool,
+) -> Result<(), Broken> {
     check_ordered(LogLocation::new(fresh(), reopens, ORDERED))?;
     check_holes(LogLocation::new(fresh(), reopens, HOLES))?;
     bytes_max(fresh)?;
@@ -63,20 +66,20 @@ fn live<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O, reopens: 
 /// A description of the violation.
 pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
     let mut open = fresh();
-    let mut log = Driven::attach(open(), ATTACHED)?;
+    let mut log = DrivenLog::attach(open(), ATTACHED)?;
     require_new(&log)?;
     let store = log.store;
     log.write(puts(1, 3, 1), &mut Model::default())?;
     log.settle()?;
     drop(log);
-    let log = Driven::attach(open(), ATTACHED)?;
-    let before = (log.outline.clone(), log.entries()?);
+    let log = DrivenLog::attach(open(), ATTACHED)?;
+    let before = (log.summary.clone(), log.entries()?);
     drop(log);
-    let (own, other) = (identity(), ClusterName::new("another").expect("a name of 7 bytes"));
+    let (own_identity, other) = (identity(), ClusterName::new("another").expect("a name of 7 bytes"));
     let foreign_identities = [
-        ("another cluster", Identity { cluster: other, ..own.clone() }),
-        ("another node", Identity { node: NodeId(2), ..own.clone() }),
-        ("another engine", Identity { engine: EngineName("another"), ..own }),
+        ("another cluster", Identity { cluster: other, ..own_identity.clone() }),
+        ("another node", Identity { node: NodeId(2), ..own_identity.clone() }),
+        ("another engine", Identity { engine: EngineName("another"), ..own_identity }),
     ];
     for (who, foreign) in foreign_identities {
         let refused = open().attach(&foreign).is_err();
@@ -91,8 +94,8 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -
         format!("the store's number was {store:?} and is {:?} after it was opened again", recovered.store)
     })?;
     drop(log);
-    let log = Driven::attach(open(), ATTACHED)?;
-    require((log.outline.clone(), log.entries()?) == before, ATTACHED, || {
+    let log = DrivenLog::attach(open(), ATTACHED)?;
+    require((log.summary.clone(), log.entries()?) == before, ATTACHED, || {
         "the log's contents changed when attaching under another identity was refused".to_owned()
     })
 }
@@ -105,9 +108,9 @@ pub fn ordered<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) ->
     check_ordered(LogLocation::new(fresh(), true, ORDERED))
 }
 
-fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Result<(), Broken> {
+fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut location: LogLocation<O>) -> Result<(), Broken> {
     let mut model = Model::default();
-    let mut log = place.open()?;
+    let mut log = location.open()?;
     for round in 1..=8 {
         log.write(puts(round, round + 4, round), &mut model)?;
         log.write([Op::HardState(Bytes::from(vec![round as u8]))], &mut model)?;
@@ -118,10 +121,10 @@ fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> R
             log.settle()?;
         }
     }
-    let mut log = place.verify(log, &model)?;
+    let mut log = location.verify(log, &model)?;
     log.write([Op::TruncateFrom(Index(2))], &mut model)?;
     log.write(puts(2, 2, 9), &mut model)?;
-    place.verify(log, &model).map(drop)
+    location.verify(log, &model).map(drop)
 }
 
 /// Checks guarantee 7: an entry can be put at any index, and removes no other entry.
@@ -132,19 +135,19 @@ pub fn holes<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> R
     check_holes(LogLocation::new(fresh(), true, HOLES))
 }
 
-fn check_holes<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Result<(), Broken> {
+fn check_holes<O: FnMut() -> S, S: LogStorage>(mut location: LogLocation<O>) -> Result<(), Broken> {
     let mut model = Model::default();
-    let mut log = place.open()?;
+    let mut log = location.open()?;
     log.write(puts(3, 4, 1).chain(puts(9, 9, 1)), &mut model)?;
-    log = place.verify(log, &model)?;
+    log = location.verify(log, &model)?;
     for (first, last, round) in [(6, 6, 2), (1, 1, 2), (4, 4, 3), (2, 2, 1), (8, 10, 4)] {
         log.write(puts(first, last, round), &mut model)?;
-        log = place.verify(log, &model)?;
+        log = location.verify(log, &model)?;
     }
     log.write([Op::TruncateFrom(Index(5))], &mut model)?;
-    log = place.verify(log, &model)?;
+    log = location.verify(log, &model)?;
     log.write(puts(7, 7, 5), &mut model)?;
-    place.verify(log, &model).map(drop)
+    location.verify(log, &model).map(drop)
 }
 
 /// Checks guarantee 8: compacted entries never reappear, whatever is put, truncated or compacted later.
@@ -157,13 +160,13 @@ pub fn compacted_stays_compacted<O: FnMut() -> S, S: LogStorage>(
     check_compacted(LogLocation::new(fresh(), true, COMPACTED))
 }
 
-fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) -> Result<(), Broken> {
+fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut location: LogLocation<O>) -> Result<(), Broken> {
     let compact = |upto| Op::Compact { upto: Index(upto), generation: generation(1) };
     let mut model = Model::default();
-    let mut log = place.open()?;
+    let mut log = location.open()?;
     log.write(puts(1, 10, 1), &mut model)?;
     log.write([Op::SnapshotMark(mark(5, 1)), compact(5)], &mut model)?;
-    log = place.verify(log, &model)?;
+    log = location.verify(log, &model)?;
     let late = [
         vec![Op::Put(entry(3, 2, 24))],
         vec![compact(2)],
@@ -175,7 +178,7 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) ->
     ];
     for ops in late {
         log.write(ops, &mut model)?;
-        log = place.verify(log, &model)?;
+        log = location.verify(log, &model)?;
     }
     Ok(())
 }
@@ -185,20 +188,20 @@ fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut place: LogLocation<O>) ->
 /// # Errors
 /// A description of the violation.
 pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    let mut place = LogLocation::new(fresh(), true, LAZY);
+    let mut location = LogLocation::new(fresh(), true, LAZY);
     let mut model = Model::default();
-    let mut log = place.open()?;
+    let mut log = location.open()?;
     log.write(puts(1, 4, 1), &mut model)?;
     log.write([Op::Watermark(Index(2))], &mut model)?;
     log.write(puts(5, 6, 1), &mut model)?;
-    log = place.verify(log, &model)?;
+    log = location.verify(log, &model)?;
     log.write([Op::Watermark(Index(5))], &mut model)?;
     log.settle_with_lazy()?;
     // A lower watermark has no effect.
     log.write([Op::Watermark(Index(3))], &mut model)?;
     log.settle_with_lazy()?;
-    log = place.reopen(log)?;
-    let difference = model.difference(&log.outline, &log.entries()?);
+    log = location.reopen(log)?;
+    let difference = model.difference(&log.summary, &log.entries()?);
     require(difference.is_none(), LAZY, || {
         format!("after the log was closed and opened again, {}", difference.unwrap_or_default())
     })
@@ -235,62 +238,62 @@ pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> 
     reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches(1, 40))?;
     let batches = batches(2, 20);
     for count in 0..=batches.len() {
-        let mut place = LogLocation::new(fresh(), true, ATOMIC);
-        let mut log = place.open()?;
+        let mut location = LogLocation::new(fresh(), true, ATOMIC);
+        let mut log = location.open()?;
         for batch in &batches[..count] {
             log.submit(batch.clone())?;
         }
         log.settle_with_lazy()?;
-        let log = place.reopen(log)?;
-        diagnose(&log, &batches[..count], count)?;
+        let log = location.reopen(log)?;
+        check_prefix_of_batches(&log, &batches[..count], count)?;
     }
     Ok(())
 }
 
 fn reopen_after_each<O: FnMut() -> S, S: LogStorage>(
-    place: &mut LogLocation<O>,
+    location: &mut LogLocation<O>,
     batches: &[Batch],
 ) -> Result<(), Broken> {
-    let mut log = place.open()?;
+    let mut log = location.open()?;
     require_new(&log)?;
     for (at, batch) in batches.iter().enumerate() {
         log.submit(batch.clone())?;
         log.settle_with_lazy()?;
-        log = place.reopen(log)?;
-        diagnose(&log, &batches[..=at], at + 1)?;
+        log = location.reopen(log)?;
+        check_prefix_of_batches(&log, &batches[..=at], at + 1)?;
     }
     Ok(())
 }
 
-fn require_new<S: LogStorage>(log: &Driven<S>) -> Result<(), Broken> {
-    require(log.outline == LogSummary::default(), ATTACHED, || {
-        format!("a new log is not empty: {:?}; `fresh` must create a new location each time", log.outline)
+fn require_new<S: LogStorage>(log: &DrivenLog<S>) -> Result<(), Broken> {
+    require(log.summary == LogSummary::default(), ATTACHED, || {
+        format!("a new log is not empty: {:?}; `fresh` must create a new location each time", log.summary)
     })
 }
 
 /// Checks that the log contains a prefix of `batches`, of at least `durable` batches. Returns the length of the prefix.
-pub(crate) fn diagnose<S: LogStorage>(
-    log: &Driven<S>,
+pub(crate) fn check_prefix_of_batches<S: LogStorage>(
+    log: &DrivenLog<S>,
     batches: &[Batch],
     durable: usize,
 ) -> Result<usize, Broken> {
-    let (outline, entries) = (&log.outline, log.entries()?);
+    let (summary, entries) = (&log.summary, log.entries()?);
     let difference =
-        |count: usize| Model::of(batches[..count].iter().flat_map(Batch::ops)).difference(outline, &entries);
+        |count: usize| Model::of(batches[..count].iter().flat_map(Batch::ops)).difference(summary, &entries);
     let holds = |count: &usize| difference(*count).is_none();
     if let Some(count) = (durable..=batches.len()).find(holds) {
         return Ok(count);
     }
     if let Some(count) = (0..durable).rev().find(holds) {
-        let (missing, of) = (count + 1, batches.len());
+        let (missing, total) = (count + 1, batches.len());
         let what = format!(
-            "batch {missing} of {of} was reported durable and is not there when the log is opened again"
+            "batch {missing} of {total} was reported durable and is not there when the log is opened again"
         );
         return Err(Broken::new(DURABLE, what));
     }
     let difference = difference(durable).unwrap_or_default();
     let what = format!(
-        "what is there when the log is opened again is no sequence of whole batches: with {durable} of them, {difference}"
+        "the reopened log is not a sequence of whole batches: compared with the first {durable}, {difference}"
     );
     Err(Broken::new(ATOMIC, what))
 }

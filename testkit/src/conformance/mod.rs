@@ -30,7 +30,7 @@
 //! A call that fails panics with one line, which names the violated guarantee (a "promise" in the message) and the observation:
 //!
 //! ```text
-//! LogStorage promise 2 (Durable): batch 3 of 3 was reported durable and is not there when the log is opened reopen
+//! LogStorage promise 2 (Durable): batch 3 of 3 was reported durable and is not there when the log is opened again
 //! ```
 //!
 //! # Running single checks

@@ -70,22 +70,26 @@ impl<S: LogStorage> Snapshots<S> {
     }
 
     /// Converts an error or a timeout of the call named `what` into a violation.
-    fn done<T>(&self, what: &str, outcome: Result<Result<T, StorageError>, String>) -> Result<T, Broken> {
+    fn check_result<T>(
+        &self,
+        what: &str,
+        outcome: Result<Result<T, StorageError>, String>,
+    ) -> Result<T, Broken> {
         let outcome = outcome.and_then(|outcome| outcome.map_err(|error| error.to_string()));
         outcome.map_err(|problem| Broken::new(self.promise, format!("{what}: {problem}")))
     }
 
     /// Begins a snapshot and writes all of `bytes`, without finishing the snapshot.
     fn begin(&self, index: u64, bytes: &Bytes) -> Result<Writer, Broken> {
-        let writer = self.done("begin", wait(self.storage.begin(&mark(index, 1))))?;
+        let writer = self.check_result("begin", wait(self.storage.begin(&mark(index, 1))))?;
         self.append(writer, bytes, bytes.len())
     }
 
     /// Receives a snapshot from the disk `store`: writes `bytes` up to `upto`, starting at the offset at which the storage resumes.
     fn receive(&self, index: u64, store: u128, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
-        let delivery =
+        let incoming =
             IncomingSnapshot { mark: mark(index, 1), store: StoreId(store), len: bytes.len() as u64 };
-        let writer = self.done("receive", wait(self.storage.receive(&delivery)))?;
+        let writer = self.check_result("receive", wait(self.storage.receive(&incoming)))?;
         self.append(writer, bytes, upto)
     }
 
@@ -94,7 +98,7 @@ impl<S: LogStorage> Snapshots<S> {
         while (writer.len() as usize) < upto {
             let at = writer.len() as usize;
             let end = upto.min(at + SNAPSHOT_CHUNK_BYTES_MAX);
-            self.done("append", wait(writer.append(bytes.slice(at..end))))?;
+            self.check_result("append", wait(writer.append(bytes.slice(at..end))))?;
             require(writer.len() == end as u64, self.promise, || {
                 format!("{end} bytes were appended, and the writer says {}", writer.len())
             })?;
@@ -103,15 +107,15 @@ impl<S: LogStorage> Snapshots<S> {
     }
 
     fn finish(&self, writer: Writer) -> Result<(), Broken> {
-        self.done("finish", wait(writer.finish()))
+        self.check_result("finish", wait(writer.finish()))
     }
 
-    fn keep(&self, index: u64, bytes: &Bytes) -> Result<(), Broken> {
+    fn store(&self, index: u64, bytes: &Bytes) -> Result<(), Broken> {
         self.finish(self.begin(index, bytes)?)
     }
 
     fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, Broken> {
-        self.done("latest", wait(self.storage.latest()))
+        self.check_result("latest", wait(self.storage.latest()))
     }
 
     fn newest(&self) -> Result<Box<dyn SnapshotReader>, Broken> {
@@ -124,7 +128,7 @@ impl<S: LogStorage> Snapshots<S> {
         let mut bytes = Vec::new();
         loop {
             let at = from + bytes.len() as u64;
-            let part = self.done("read_at", wait(reader.read_at(at, step)))?;
+            let part = self.check_result("read_at", wait(reader.read_at(at, step)))?;
             require(part.len() <= step, self.promise, || {
                 format!("{} bytes were read, {step} asked for", part.len())
             })?;
@@ -133,7 +137,7 @@ impl<S: LogStorage> Snapshots<S> {
             }
             bytes.extend_from_slice(&part);
             require(from + bytes.len() as u64 <= reader.len(), self.promise, || {
-                format!("more is read than the {} bytes it says it has", reader.len())
+                format!("the reader returned more than its length of {} bytes", reader.len())
             })?;
         }
     }
@@ -144,7 +148,7 @@ impl<S: LogStorage> Snapshots<S> {
         let found = reader.mark().index.0;
         require(*reader.mark() == mark(index, 1), self.promise, || {
             format!(
-                "{when}, the newest is of entry {found}, and should be of {index} with its mark as it was begun"
+                "{when}, the newest snapshot is at index {found}; expected index {index} and the mark passed to `begin`"
             )
         })?;
         let same = self.read(&*reader, 0, SNAPSHOT_CHUNK_BYTES_MAX)? == *bytes;
@@ -179,28 +183,28 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bo
     let mut snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
     snapshots.expect_none("on a new storage")?;
     let writer = snapshots.begin(5, &first)?;
-    snapshots.expect_none("with one unfinished")?;
+    snapshots.expect_none("with an unfinished snapshot")?;
     drop(writer);
-    snapshots.expect_none("with one abandoned")?;
-    snapshots.keep(5, &first)?;
-    snapshots.expect("once it was finished", 5, &first)?;
+    snapshots.expect_none("with an abandoned snapshot")?;
+    snapshots.store(5, &first)?;
+    snapshots.expect("after `finish`", 5, &first)?;
     let writer = snapshots.begin(8, &second)?;
-    snapshots.expect("with a newer one unfinished", 5, &first)?;
+    snapshots.expect("with a newer snapshot unfinished", 5, &first)?;
     drop(writer);
-    snapshots.expect("with a newer one abandoned", 5, &first)?;
+    snapshots.expect("with a newer snapshot abandoned", 5, &first)?;
     if reopens {
         // Simulates a crash: the writer is neither finished nor dropped.
         std::mem::forget(snapshots.begin(8, &second)?);
         drop(snapshots);
         snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
-        snapshots.expect("after it was opened again with a newer one unfinished", 5, &first)?;
+        snapshots.expect("after reopening with a newer snapshot unfinished", 5, &first)?;
     }
-    snapshots.keep(8, &large)?;
-    snapshots.expect("once it was finished", 8, &large)?;
+    snapshots.store(8, &large)?;
+    snapshots.expect("after `finish`", 8, &large)?;
     if reopens {
         drop(snapshots);
         snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
-        snapshots.expect("after it was opened again", 8, &large)?;
+        snapshots.expect("after reopening", 8, &large)?;
     }
     Ok(())
 }
@@ -215,9 +219,9 @@ pub fn newest_wins<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O
 
 fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
     let mut snapshots = Snapshots::open(open(), NEWEST_WINS)?;
-    snapshots.keep(10, &contents(10, 300))?;
-    snapshots.keep(7, &contents(7, 200))?;
-    snapshots.expect("after one of 10 and then one of 7", 10, &contents(10, 300))?;
+    snapshots.store(10, &contents(10, 300))?;
+    snapshots.store(7, &contents(7, 200))?;
+    snapshots.expect("after snapshots at index 10 and then at index 7", 10, &contents(10, 300))?;
     let (older, newer) = (snapshots.begin(20, &contents(20, 100))?, snapshots.begin(30, &contents(30, 0))?);
     snapshots.finish(newer)?;
     snapshots.finish(older)?;
@@ -225,10 +229,10 @@ fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool)
     if reopens {
         drop(snapshots);
         snapshots = Snapshots::open(open(), NEWEST_WINS)?;
-        snapshots.expect("after it was opened again", 30, &contents(30, 0))?;
+        snapshots.expect("after reopening", 30, &contents(30, 0))?;
     }
-    snapshots.keep(300, &contents(44, 64))?;
-    snapshots.expect("after one of 300", 300, &contents(44, 64))
+    snapshots.store(300, &contents(44, 64))?;
+    snapshots.expect("after a snapshot at index 300", 300, &contents(44, 64))
 }
 
 /// Checks guarantee 5: a resumed transfer continues only a prefix of the same snapshot from the same disk.
@@ -244,13 +248,13 @@ fn check_resumable<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -
     let (first, other) = (contents(1, large), contents(2, large));
     let mut snapshots = Snapshots::open(open(), RESUMABLE)?;
     drop(snapshots.receive(5, 7, &first, large / 2)?);
-    snapshots.expect_none("with one received in part")?;
+    snapshots.expect_none("with a partly received snapshot")?;
     if reopens {
         drop(snapshots);
         snapshots = Snapshots::open(open(), RESUMABLE)?;
     }
     snapshots.finish(snapshots.receive(5, 7, &first, large)?)?;
-    snapshots.expect("once all of it was received", 5, &first)?;
+    snapshots.expect("after the whole snapshot was received", 5, &first)?;
     drop(snapshots.receive(8, 7, &first, large / 2)?);
     if reopens {
         std::mem::forget(snapshots.receive(8, 7, &first, large / 2)?);
@@ -258,7 +262,7 @@ fn check_resumable<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -
         snapshots = Snapshots::open(open(), RESUMABLE)?;
     }
     snapshots.finish(snapshots.receive(8, 9, &other, large)?)?;
-    snapshots.expect("once one of the same mark was received from another disk", 8, &other)
+    snapshots.expect("after a snapshot with the same mark was received from another disk", 8, &other)
 }
 
 /// Checks guarantee 4: an open snapshot can be read to its end, even if newer snapshots are finished meanwhile.
@@ -271,17 +275,17 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
     let mut open = fresh();
     let snapshots = Snapshots::open(open(), STABLE_READERS)?;
     let old = contents(1, 40_000);
-    snapshots.keep(5, &old)?;
+    snapshots.store(5, &old)?;
     let reader = snapshots.newest()?;
-    let begun = snapshots.done("read_at", wait(reader.read_at(0, 1_000)))?;
+    let begun = snapshots.check_result("read_at", wait(reader.read_at(0, 1_000)))?;
     for index in [9, 12] {
-        snapshots.keep(index, &contents(index, 50_000))?;
+        snapshots.store(index, &contents(index, 50_000))?;
     }
     let rest = snapshots.read(&*reader, begun.len() as u64, 4_096)?;
     require([&begun[..], &rest[..]].concat() == old && reader.mark().index.0 == 5, STABLE_READERS, || {
         "a reader of the older snapshot read other bytes once newer ones were finished".to_owned()
     })?;
-    snapshots.expect("with a reader of an older one open", 12, &contents(12, 50_000))
+    snapshots.expect("with a reader of an older snapshot open", 12, &contents(12, 50_000))
 }
 
 /// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no bytes at the end.
@@ -292,10 +296,10 @@ pub fn read_at<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) ->
     let mut open = fresh();
     let snapshots = Snapshots::open(open(), READ_AT)?;
     let bytes = contents(9, 10_007);
-    snapshots.keep(3, &bytes)?;
+    snapshots.store(3, &bytes)?;
     let reader = snapshots.newest()?;
     require(reader.len() == 10_007, READ_AT, || {
-        format!("10007 bytes were written, it has {}", reader.len())
+        format!("10007 bytes were written, but the reader's length is {}", reader.len())
     })?;
     for (from, step) in [(0, 1_000), (0, 20_000), (4_095, 700), (9_999, 1), (10_006, 5), (10_007, 5)] {
         let read = snapshots.read(&*reader, from, step)?;

@@ -25,39 +25,39 @@ pub fn all<S: StateMachine>(
     restorable(&make, &commands)
 }
 
-/// Returns the apply context of the command with the number `place`. Each entry has 3 commands.
-fn position(place: usize) -> ApplyContext {
+/// Returns the apply context of the command with the number `number`. Each entry has 3 commands.
+fn apply_context(number: usize) -> ApplyContext {
     ApplyContext {
-        index: Index(place as u64 / 3 + 1),
-        offset: place as u32 % 3,
-        time: LogTime(1_000 + place as u64 * 7),
+        index: Index(number as u64 / 3 + 1),
+        offset: number as u32 % 3,
+        time: LogTime(1_000 + number as u64 * 7),
     }
 }
 
 fn apply<S: StateMachine>(
     promise: &'static str,
     machine: &mut S,
-    place: usize,
+    number: usize,
     command: S::Command,
 ) -> Result<Bytes, Broken> {
     let command = command
         .round_trip()
-        .map_err(|error| Broken::new(promise, format!("command {place} is refused: {error}")))?;
-    let applied = catch_unwind(AssertUnwindSafe(|| machine.try_apply(position(place), command)));
-    let answer = match applied {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(failure)) => return Err(Broken::new(promise, format!("command {place} failed: {failure}"))),
-        Err(_) => return Err(Broken::new(promise, format!("command {place} made it panic"))),
+        .map_err(|error| Broken::new(promise, format!("command {number} is refused: {error}")))?;
+    let applied = catch_unwind(AssertUnwindSafe(|| machine.try_apply(apply_context(number), command)));
+    let response = match applied {
+        Ok(Ok(response)) => response,
+        Ok(Err(failure)) => return Err(Broken::new(promise, format!("command {number} failed: {failure}"))),
+        Err(_) => return Err(Broken::new(promise, format!("command {number} made the state machine panic"))),
     };
     let mut bytes = BytesMut::new();
-    let encoded = answer.encode(&mut bytes).and_then(|()| answer.round_trip().map(drop));
+    let encoded = response.encode(&mut bytes).and_then(|()| response.round_trip().map(drop));
     encoded.map_err(|error| {
-        Broken::new(promise, format!("the answer to command {place} cannot be read back: {}", error.0))
+        Broken::new(promise, format!("the response to command {number} cannot be decoded: {}", error.0))
     })?;
     Ok(bytes.freeze())
 }
 
-fn image<S: StateMachine>(promise: &'static str, machine: &S) -> Result<Vec<u8>, Broken> {
+fn snapshot_bytes<S: StateMachine>(promise: &'static str, machine: &S) -> Result<Vec<u8>, Broken> {
     let mut bytes = Vec::new();
     let written = machine.snapshot().write_to(&mut bytes);
     written.map_err(|error| Broken::new(promise, format!("a snapshot cannot be written: {error}")))?;
@@ -73,15 +73,15 @@ pub fn deterministic<S: StateMachine>(
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
     let (mut one, mut other) = (make(), make());
-    for (place, (a, b)) in commands().into_iter().zip(commands()).enumerate() {
-        let answers =
-            (apply(DETERMINISTIC, &mut one, place, a)?, apply(DETERMINISTIC, &mut other, place, b)?);
-        require(answers.0 == answers.1, DETERMINISTIC, || {
-            format!("command {place} is answered in two ways")
+    for (number, (a, b)) in commands().into_iter().zip(commands()).enumerate() {
+        let responses =
+            (apply(DETERMINISTIC, &mut one, number, a)?, apply(DETERMINISTIC, &mut other, number, b)?);
+        require(responses.0 == responses.1, DETERMINISTIC, || {
+            format!("command {number} gets 2 different responses")
         })?;
     }
-    let images = (image(DETERMINISTIC, &one)?, image(DETERMINISTIC, &other)?);
-    require(images.0 == images.1, DETERMINISTIC, || "the same commands lead to two states".to_owned())
+    let snapshots = (snapshot_bytes(DETERMINISTIC, &one)?, snapshot_bytes(DETERMINISTIC, &other)?);
+    require(snapshots.0 == snapshots.1, DETERMINISTIC, || "the same commands lead to two states".to_owned())
 }
 
 /// Checks that every command returns a response that can be encoded and decoded.
@@ -93,8 +93,8 @@ pub fn total<S: StateMachine>(
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
     let mut machine = make();
-    for (place, command) in commands().into_iter().enumerate() {
-        apply(TOTAL, &mut machine, place, command)?;
+    for (number, command) in commands().into_iter().enumerate() {
+        apply(TOTAL, &mut machine, number, command)?;
     }
     Ok(())
 }
@@ -108,35 +108,41 @@ pub fn restorable<S: StateMachine>(
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
     let count = commands().len();
-    for taken in [0, count / 3, count / 2, count] {
+    for applied_count in [0, count / 3, count / 2, count] {
         let mut original = make();
         let mut rest = commands().into_iter().enumerate();
-        for (place, command) in rest.by_ref().take(taken) {
-            apply(RESTORABLE, &mut original, place, command)?;
+        for (number, command) in rest.by_ref().take(applied_count) {
+            apply(RESTORABLE, &mut original, number, command)?;
         }
-        let point = original.snapshot();
-        let at_once = image(RESTORABLE, &original)?;
-        let mut answers = Vec::new();
-        for (place, command) in rest {
-            answers.push(apply(RESTORABLE, &mut original, place, command)?);
+        let snapshot = original.snapshot();
+        let at_once = snapshot_bytes(RESTORABLE, &original)?;
+        let mut responses = Vec::new();
+        for (number, command) in rest {
+            responses.push(apply(RESTORABLE, &mut original, number, command)?);
         }
         let mut later = Vec::new();
-        point.write_to(&mut later).map_err(|error| Broken::new(RESTORABLE, error.to_string()))?;
+        snapshot.write_to(&mut later).map_err(|error| Broken::new(RESTORABLE, error.to_string()))?;
         require(later == at_once, RESTORABLE, || {
-            format!("a snapshot taken after {taken} commands changes with later ones")
+            format!("a snapshot taken after {applied_count} commands changes with later ones")
         })?;
         let mut restored = make();
         let read = restored.restore(&mut &later[..]);
-        read.map_err(|failure| Broken::new(RESTORABLE, format!("after {taken} commands: {failure}")))?;
-        for ((place, command), expected) in commands().into_iter().enumerate().skip(taken).zip(answers) {
-            let answer = apply(RESTORABLE, &mut restored, place, command)?;
-            require(answer == expected, RESTORABLE, || {
-                format!("restored after {taken} commands, it answers command {place} otherwise")
+        read.map_err(|failure| {
+            Broken::new(RESTORABLE, format!("after {applied_count} commands: {failure}"))
+        })?;
+        for ((number, command), expected) in
+            commands().into_iter().enumerate().skip(applied_count).zip(responses)
+        {
+            let response = apply(RESTORABLE, &mut restored, number, command)?;
+            require(response == expected, RESTORABLE, || {
+                format!(
+                    "restored after {applied_count} commands, the state machine gives another response to command {number}"
+                )
             })?;
         }
-        let images = (image(RESTORABLE, &original)?, image(RESTORABLE, &restored)?);
-        require(images.0 == images.1, RESTORABLE, || {
-            format!("restored after {taken} commands, it ends in another state")
+        let snapshots = (snapshot_bytes(RESTORABLE, &original)?, snapshot_bytes(RESTORABLE, &restored)?);
+        require(snapshots.0 == snapshots.1, RESTORABLE, || {
+            format!("restored after {applied_count} commands, the state machine ends in another state")
         })?;
     }
     Ok(())

@@ -89,14 +89,14 @@ pub async fn order_within_a_lane<T: Transport>(make: &mut impl AsyncFnMut() -> [
             trio.must_send(1, 2, lane, frame(&name, &number.to_string()))?;
         }
         let numbers = |trio: &Trio<T>| -> Vec<usize> {
-            let ours = trio.arrived(1, 2).filter(|frame| frame.head == name.as_bytes());
-            ours.filter_map(|frame| std::str::from_utf8(&frame.body).ok()?.parse().ok()).collect()
+            let matching = trio.arrived(1, 2).filter(|frame| frame.head == name.as_bytes());
+            matching.filter_map(|frame| std::str::from_utf8(&frame.body).ok()?.parse().ok()).collect()
         };
         let complete = trio.until(TIMEOUT, |trio| numbers(trio).len() >= COUNT).await?;
         let numbers = numbers(&trio);
-        let behind = numbers.windows(2).find(|pair| pair[0] >= pair[1]);
-        require(behind.is_none(), ORDER, || {
-            format!("in the lane {lane:?}, a frame came behind a later one: {behind:?} by their numbers")
+        let reordered = numbers.windows(2).find(|pair| pair[0] >= pair[1]);
+        require(reordered.is_none(), ORDER, || {
+            format!("in the lane {lane:?}, a frame came behind a later one: {reordered:?} by their numbers")
         })?;
         require(complete || trio.unreachable(1) > unreachable, ORDER, || {
             format!(
@@ -131,8 +131,8 @@ pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Resu
         }
         let first = frame("urgent", "");
         trio.must_send(1, 2, urgent, first.clone())?;
-        let came = trio.until(TIMEOUT, |trio| trio.arrived(1, 2).any(|frame| *frame == first)).await?;
-        require(came, LANES, || {
+        let has_arrived = trio.until(TIMEOUT, |trio| trio.arrived(1, 2).any(|frame| *frame == first)).await?;
+        require(has_arrived, LANES, || {
             format!("a frame in the lane {urgent:?} did not arrive with {other:?} filled")
         })?;
         let before = trio.arrived(1, 2).filter(|frame| frame.body == body).count();
@@ -164,24 +164,33 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
     for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
         let mut trio = Trio::attach(make().await, &cluster(), BOUNDED)?;
         trio.link(1, 2).await?;
-        let most = trio.frame_bytes_max(1);
-        if most < QUEUE_BYTES_MAX / 4 {
-            let result =
-                trio.send(1, 2, lane, Frame { head: Bytes::new(), body: Bytes::from(vec![0; most + 1]) });
+        let frame_bytes_max = trio.frame_bytes_max(1);
+        if frame_bytes_max < QUEUE_BYTES_MAX / 4 {
+            let result = trio.send(
+                1,
+                2,
+                lane,
+                Frame { head: Bytes::new(), body: Bytes::from(vec![0; frame_bytes_max + 1]) },
+            );
             // The transport may accept the frame, because other members may have a higher limit.
             require(matches!(result, Ok(()) | Err(SendError::TooLarge)), BOUNDED, || {
-                format!("a frame of {} bytes, with {most} the most, was answered with {result:?}", most + 1)
+                format!(
+                    "a frame of {} bytes, with a limit of {frame_bytes_max}, made `send` return {result:?}",
+                    frame_bytes_max + 1
+                )
             })?;
         }
-        let fill = Frame { head: Bytes::new(), body: Bytes::from(vec![1; most.min(LARGE)]) };
-        let mut taken = 0;
+        let fill = Frame { head: Bytes::new(), body: Bytes::from(vec![1; frame_bytes_max.min(LARGE)]) };
+        let mut accepted_bytes = 0;
         let full = loop {
             match trio.send(1, 2, lane, fill.clone()) {
-                Ok(()) => taken += fill.len(),
+                Ok(()) => accepted_bytes += fill.len(),
                 Err(error) => break error,
             }
-            require(taken < QUEUE_BYTES_MAX, BOUNDED, || {
-                format!("the lane {lane:?} took {taken} bytes that were not received, and had no limit")
+            require(accepted_bytes < QUEUE_BYTES_MAX, BOUNDED, || {
+                format!(
+                    "the lane {lane:?} took {accepted_bytes} bytes that were not received, and had no limit"
+                )
             })?;
         };
         require(full == SendError::Full, BOUNDED, || {
@@ -214,17 +223,19 @@ pub async fn refusals_are_reported<T: Transport>(
     make: &mut impl AsyncFnMut() -> [T; 3],
 ) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &foreign_identities(), FOREIGN_PEERS)?;
-    let result = |trio: &Trio<T>| {
-        let result = |a: u64, b: u64| !trio.refused(a).is_empty() || !trio.refused(b).is_empty();
-        result(1, 2) && result(1, 3)
+    let are_reported = |trio: &Trio<T>| {
+        let is_reported = |a: u64, b: u64| !trio.refused(a).is_empty() || !trio.refused(b).is_empty();
+        is_reported(1, 2) && is_reported(1, 3)
     };
     for _ in 0..TIMEOUT.as_millis() / QUIET_PERIOD.as_millis() {
         send_between_all(&mut trio).await?;
-        if result(&trio) {
+        if are_reported(&trio) {
             break;
         }
     }
-    require(result(&trio), FOREIGN_PEERS, || "they were, and no `Arrival::Refused` reported it".to_owned())?;
+    require(are_reported(&trio), FOREIGN_PEERS, || {
+        "foreign peers were rejected, but no `TransportEvent::Refused` reported the rejection".to_owned()
+    })?;
     let has_empty_reason = (1..=3).flat_map(|node| trio.refused(node)).any(|reason| reason.trim().is_empty());
     require(!has_empty_reason, FOREIGN_PEERS, || "a refusal gives no reason".to_owned())
 }

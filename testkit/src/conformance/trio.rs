@@ -70,11 +70,11 @@ impl<T: Transport> Trio<T> {
 
     /// Sends a frame, and records it if the transport accepts it.
     pub(crate) fn send(&mut self, from: u64, to: u64, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let taken = self.ends[from as usize - 1].transport.send(NodeId(to), lane, frame.clone());
-        if taken.is_ok() && !self.sent.contains(&(from, to, frame.clone())) {
+        let result = self.ends[from as usize - 1].transport.send(NodeId(to), lane, frame.clone());
+        if result.is_ok() && !self.sent.contains(&(from, to, frame.clone())) {
             self.sent.push((from, to, frame));
         }
-        taken
+        result
     }
 
     /// Sends a frame that the transport has no reason to reject. `Unreachable` is tolerated: the link may have broken, and the frame is then
@@ -92,7 +92,7 @@ impl<T: Transport> Trio<T> {
 
     /// Returns the frames that `to` has received from `from`.
     pub(crate) fn arrived(&self, from: u64, to: u64) -> impl Iterator<Item = &Frame> {
-        self.end(to).arrived.iter().filter(move |(by, _)| by.0 == from).map(|(_, frame)| frame)
+        self.end(to).arrived.iter().filter(move |(sender, _)| sender.0 == from).map(|(_, frame)| frame)
     }
 
     /// Returns the number of frames that `to` has received.
@@ -124,7 +124,7 @@ impl<T: Transport> Trio<T> {
             polled_at = Instant::now();
             for at in 0..self.ends.len() {
                 while let Poll::Ready(arrival) = self.ends[at].transport.poll_arrival(cx) {
-                    if let Err(broken) = self.take(at, arrival) {
+                    if let Err(broken) = self.record_event(at, arrival) {
                         return Poll::Ready(Err(broken));
                     }
                     if holds(self) {
@@ -143,7 +143,7 @@ impl<T: Transport> Trio<T> {
         .await
     }
 
-    fn take(&mut self, at: usize, arrival: TransportEvent) -> Result<(), Broken> {
+    fn record_event(&mut self, at: usize, arrival: TransportEvent) -> Result<(), Broken> {
         let to = at as u64 + 1;
         match arrival {
             TransportEvent::Frame { from, frame } => {
@@ -151,7 +151,7 @@ impl<T: Transport> Trio<T> {
                 require(known, INTEGRITY, || {
                     let (head, body) = (frame.head.len(), frame.body.len());
                     format!(
-                        "node {to} got a frame of {head} and {body} bytes from node {from}, which node {from} did not send it so"
+                        "node {to} got a frame of {head} and {body} bytes from node {from}, but node {from} sent no such frame"
                     )
                 })?;
                 self.ends[at].arrived.push((from, frame));

@@ -30,10 +30,10 @@ pub(crate) fn entry(index: u64, round: u64, bytes: usize) -> Entry {
     let command: Vec<u8> = (0..bytes).map(|at| (at as u64 ^ index ^ (round << 3)) as u8).collect();
     let mut body = BytesMut::new();
     Commands::push(&mut body, &command).expect("far below the limit");
-    placed(EntryKind::Commands, 1, index, round, body.freeze())
+    entry_at(EntryKind::Commands, 1, index, round, body.freeze())
 }
 
-fn placed(kind: EntryKind, count: u32, index: u64, round: u64, body: Bytes) -> Entry {
+fn entry_at(kind: EntryKind, count: u32, index: u64, round: u64, body: Bytes) -> Entry {
     let proposal =
         ProposalId { node: NodeId(round % 3 + 1), incarnation: Incarnation(round), sequence: index };
     let mut entry = Entry::new(kind, count, proposal, LogTime::ZERO, body);
@@ -103,16 +103,16 @@ impl Generator {
                 let membership = Membership::of_voters((1..=self.random.between(1, 5)).map(NodeId))
                     .expect("a few members");
                 let index = last + 1;
-                vec![Op::Put(placed(EntryKind::Membership, 0, index, round, membership.encode()))]
+                vec![Op::Put(entry_at(EntryKind::Membership, 0, index, round, membership.encode()))]
             }
         }
     }
 
     /// Returns a snapshot mark at a random entry, usually followed by a compaction.
     fn snapshot(&mut self) -> Vec<Op> {
-        let there: Vec<_> =
+        let entries: Vec<_> =
             self.model.entries.values().map(|entry| (entry.index, entry.generation)).collect();
-        let Some((upto, generation)) = self.random.pick(&there).copied() else { return Vec::new() };
+        let Some((upto, generation)) = self.random.pick(&entries).copied() else { return Vec::new() };
         let snapshot = SnapshotMark { index: upto, generation, ..mark(0, 0) };
         let mut ops = vec![Op::SnapshotMark(snapshot)];
         if !self.random.one_in(3) {

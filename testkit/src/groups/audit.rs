@@ -42,7 +42,7 @@ impl LogModels {
     }
 
     /// Returns the number of groups with a write in flight.
-    fn writing(&self) -> usize {
+    fn groups_writing(&self) -> usize {
         self.logs.values().filter(|log| log.writes.pending.iter().any(|(_, batch)| !batch.is_lazy())).count()
     }
 
@@ -106,11 +106,11 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
         let recovered = self.storage.attach(identity)?;
         let models = self.auditor.models.lock();
-        if models.writing() > 1 {
+        if models.groups_writing() > 1 {
             self.auditor.state.lock().count("ends amid batches of several groups");
         }
         for group in self.storage.groups().into_iter().filter(|group| !models.logs.contains_key(group)) {
-            self.auditor.report_violation(group, "was removed or never created, and is there");
+            self.auditor.report_violation(group, "exists, although it was removed or never created");
         }
         Ok(recovered)
     }
@@ -142,8 +142,8 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
 
     fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
         let before = overdue.len();
-        let worked = self.storage.poll_work(cx, overdue);
-        worked.inspect_err(|error| self.auditor.report_failure(format_args!("cannot write: {error}")))?;
+        let result = self.storage.poll_work(cx, overdue);
+        result.inspect_err(|error| self.auditor.report_failure(format_args!("cannot write: {error}")))?;
         if overdue.len() > before {
             self.auditor.state.lock().count("compactions that a storage asked for");
         }
@@ -179,8 +179,8 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
         let (recovered, reader) = (self.log.attach(identity)?, self.log.reader());
         let entries = expect_ready(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
         let found = Image::of(recovered.outline.clone(), entries?);
-        let wrong = self.auditor.models.lock().compare(self.group, recovered.store, found);
-        wrong.into_iter().for_each(|what| self.auditor.report_violation(self.group, &what));
+        let violation = self.auditor.models.lock().compare(self.group, recovered.store, found);
+        violation.into_iter().for_each(|what| self.auditor.report_violation(self.group, &what));
         Ok(recovered)
     }
 

@@ -20,7 +20,7 @@ impl<E: Engine> Service<E> {
     /// Writes a new command with `bytes` bytes of padding.
     pub(super) async fn write(&self, group: GroupId, bytes: usize) -> Result<(), Error> {
         let (replica, process, state) =
-            (self.replica(group).ok_or_else(absent)?, self.process(), &self.auditor.state);
+            (self.replica(group).ok_or_else(no_replica_error)?, self.process(), &self.auditor.state);
         let command = state.lock().group(group).history.begin_write(group, process.stamp());
         process.record(Kind::Request, |event| {
             event.numbered(command).saying(format!("write {command} to group {group}"))
@@ -42,7 +42,7 @@ impl<E: Engine> Service<E> {
 
     /// Reads the last write of every key. `level` must be `Linearizable` or `Lease`.
     pub(super) async fn read(&self, group: GroupId, level: ReadLevel) -> Result<(), Error> {
-        let (replica, invoked) = (self.replica(group).ok_or_else(absent)?, self.process().stamp());
+        let (replica, invoked) = (self.replica(group).ok_or_else(no_replica_error)?, self.process().stamp());
         let latest = self
             .await_response(group, replica.read_at(level, |machine| machine.ledger.latest.clone()))
             .await?;
@@ -59,7 +59,7 @@ impl<E: Engine> Service<E> {
     pub(super) async fn ledger(&self, group: GroupId) -> Result<Ledger, Error> {
         self.await_response(
             group,
-            self.replica(group).ok_or_else(absent)?.read(|machine| machine.ledger.clone()),
+            self.replica(group).ok_or_else(no_replica_error)?.read(|machine| machine.ledger.clone()),
         )
         .await
     }
@@ -86,6 +86,6 @@ impl<E: Engine> Service<E> {
     }
 }
 
-pub(super) fn absent() -> Error {
+pub(super) fn no_replica_error() -> Error {
     Error::Stopped { cause: "no replica of the group runs on this host".into() }
 }

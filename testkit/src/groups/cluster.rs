@@ -39,10 +39,10 @@ impl<E: Engine> Cluster<E> {
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
         let state = Shared::new(ClusterState::new(&plan));
         let models: Vec<Shared<LogModels>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
-        let (seen, host_config, config) = (state.clone(), plan.host_config, plan.config.clone());
+        let (shared_state, host_config, config) = (state.clone(), plan.host_config, plan.config.clone());
         let program = move |boot: Boot<D::Storage>| {
             let (process, models) = (boot.process.clone(), models[boot.process.id().0 as usize].clone());
-            let auditor = Auditor { process, state: seen.clone(), models };
+            let auditor = Auditor { process, state: shared_state.clone(), models };
             let (config, options) = (config.clone(), options.clone());
             async move {
                 let booted = Service::boot(boot, auditor.clone(), host_config, config, options);
@@ -195,7 +195,7 @@ impl<E: Engine> Cluster<E> {
 
     fn view(&mut self, group: GroupId, hosts: &BTreeMap<NodeId, (Health, Option<Service<E>>)>) -> View {
         let now = self.simulation.now();
-        let (placements, busy_at, is_unsettled) = {
+        let (placements, busy_at, is_unstable) = {
             let mut state = self.state.lock();
             let Group { placements, busy_at, is_changing, not_bootstrapped, .. } = state.group(group);
             let before = self.views.get(&group).map(|view| &view.replicas);
@@ -211,12 +211,12 @@ impl<E: Engine> Cluster<E> {
         let mut view = View {
             now,
             busy_at,
-            faults: ActiveFaults { is_unsettled, ..ActiveFaults::default() },
+            faults: ActiveFaults { is_unstable, ..ActiveFaults::default() },
             ..View::default()
         };
         for (node, placement) in &placements {
             let (health, service) = &hosts[node];
-            let is_due = placement.held_until <= now && *health != Health::Paused;
+            let is_due = placement.start_not_before <= now && *health != Health::Paused;
             let replica = service.as_ref().and_then(|service| self.supervise(service, group, is_due));
             let condition = match (health, service) {
                 (Health::Down | Health::Paused, _) => MemberHealth::Down,
@@ -266,7 +266,7 @@ impl<E: Engine> Cluster<E> {
     fn log_changes(&self, group: GroupId, view: &View) {
         let before = self.views.get(&group);
         for (node, replica) in &view.replicas {
-            let outline = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
+            let summary = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
             let before = before.and_then(|view| view.replicas.get(node));
             let ReplicaView { role, generation, leader, commit, resting } = replica;
             let lane =
@@ -275,7 +275,7 @@ impl<E: Engine> Cluster<E> {
             if let Some(process) = lane.as_ref().filter(|_| Index::ZERO < first_new && first_new <= *commit) {
                 process.record(Kind::Commit, |event| event.about(first_new.0, commit.0));
             }
-            if before.map(outline) == Some(outline(replica)) {
+            if before.map(summary) == Some(summary(replica)) {
                 continue;
             }
             let (role, quiescence) = (role.as_str(), if resting.is_some() { ", quiescent" } else { "" });

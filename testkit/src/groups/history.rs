@@ -78,9 +78,11 @@ impl History {
 
     /// Checks a replica's state after it has restored a snapshot.
     pub(super) fn check_restore(&self, group: GroupId, node: NodeId, ledger: &Ledger) -> Violations {
-        let other = ledger.applied.keys().map(|command| group_of(*command)).find(|of| *of != group);
-        let foreign =
-            other.map(|of| (Property::Isolation, format!("node {node} restores a snapshot of group {of}")));
+        let other =
+            ledger.applied.keys().map(|command| group_of(*command)).find(|other_group| *other_group != group);
+        let foreign = other.map(|other_group| {
+            (Property::Isolation, format!("node {node} restores a snapshot of group {other_group}"))
+        });
         foreign.into_iter().chain(self.check_state(node, ledger)).collect()
     }
 
@@ -89,10 +91,10 @@ impl History {
         let first = count.checked_sub(1).map(|last| self.applied.get(last));
         match first {
             Some(first) if first.is_none_or(|(_, digest)| *digest != ledger.digest) => {
-                let own = ledger.applied.iter().max_by_key(|(_, at)| **at);
+                let last_command = ledger.applied.iter().max_by_key(|(_, at)| **at);
                 let other = first.map(|(command, _)| command);
                 let what = format!(
-                    "after {count} commands node {node} has another state: it ends with {own:?}, not {other:?}"
+                    "after {count} commands node {node} has another state: it ends with {last_command:?}, not {other:?}"
                 );
                 vec![(Property::Agreement, what)]
             }
@@ -101,7 +103,7 @@ impl History {
     }
 
     /// Checks the outcomes of all writes against a state that must contain all acknowledged writes.
-    pub(super) fn check_answers(&self, ledger: &Ledger) -> Violations {
+    pub(super) fn check_responses(&self, ledger: &Ledger) -> Violations {
         let wrong = self.writes.iter().filter_map(|(command, (_, outcome))| {
             let found = ledger.applied.get(command);
             let is_right = match outcome {
@@ -127,6 +129,6 @@ impl History {
             calls.entry(command % KEYS).or_default().push(Call::write(*invoked, answered, *command));
         }
         let wrong = calls.iter().filter_map(|(key, calls)| Some((key, linearizability::check(calls).err()?)));
-        wrong.map(|(key, why)| (Property::Linearizability, format!("at key {key}, {why}"))).collect()
+        wrong.map(|(key, reason)| (Property::Linearizability, format!("at key {key}, {reason}"))).collect()
     }
 }

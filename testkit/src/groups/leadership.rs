@@ -13,6 +13,7 @@ use super::view::{ActiveFaults, MemberHealth, ReplicaView, View};
 
 /// Election timeouts for which a quorum may hold no election, if it reaches no other member.
 const FAILOVER_TIMEOUTS: u32 = 2;
+/// Election timeouts for which a quorum may have no leader. It allows for split votes.
 const ELECTIONS_TIMEOUTS: u32 = 6;
 /// Election timeouts for which a replica may stay quiescent on outdated information.
 const STALE_QUIESCENCE_TIMEOUTS: u32 = 1;
@@ -30,9 +31,13 @@ pub(super) struct Leadership {
     leaders: BTreeMap<Generation, NodeId>,
     faults: ActiveFaults,
     faults_since: Duration,
+    /// The largest quorum whose members are all connected to each other.
     clique: Option<Vec<NodeId>>,
-    /// The highest generation in `clique`, and the time at which it was first seen.
-    newest: (Generation, Duration),
+    /// The highest generation in `clique`.
+    newest_generation: Generation,
+    /// The time at which `newest_generation` was first seen.
+    newest_since: Duration,
+    /// The time at which each current anomaly was first seen.
     anomalies: BTreeMap<Anomaly, Duration>,
     /// The members that have followed their leader since the faults last settled.
     followers: BTreeSet<NodeId>,
@@ -48,7 +53,8 @@ impl Leadership {
             faults: ActiveFaults::default(),
             faults_since: Duration::ZERO,
             clique: None,
-            newest: (Generation::ZERO, Duration::ZERO),
+            newest_generation: Generation::ZERO,
+            newest_since: Duration::ZERO,
             anomalies: BTreeMap::new(),
             followers: BTreeSet::new(),
         }
@@ -68,7 +74,7 @@ impl Leadership {
             self.followers.clear();
         }
         let is_degraded = self.faults.members.values().any(|condition| *condition == MemberHealth::Degraded);
-        if self.capabilities.leader && !is_degraded && !self.faults.is_unsettled {
+        if self.capabilities.leader && !is_degraded && !self.faults.is_unstable {
             violations.extend(self.check_generation(view));
             violations.extend(self.check_followers(view));
             let before = std::mem::take(&mut self.anomalies);
@@ -79,8 +85,9 @@ impl Leadership {
                 self.anomalies.insert(anomaly, since);
                 if view.now > since + self.timeout * timeouts {
                     let (property, node, what) = anomaly;
-                    let who = node.map_or("a quorum".to_owned(), |node| format!("node {node}"));
-                    violations.push((property, format!("since {:.3} s {who} {what}", since.as_secs_f64())));
+                    let subject = node.map_or("a quorum".to_owned(), |node| format!("node {node}"));
+                    violations
+                        .push((property, format!("since {:.3} s {subject} {what}", since.as_secs_f64())));
                 }
             }
         }
@@ -115,17 +122,20 @@ impl Leadership {
     /// Detects an election, and reports it if no fault explains it.
     fn check_generation(&mut self, view: &View) -> Option<(Property, String)> {
         let clique = self.clique.as_ref()?;
-        let newest = clique.iter().filter_map(|node| Some(view.replicas.get(node)?.generation)).max()?;
-        if newest == self.newest.0 {
+        let newest_generation =
+            clique.iter().filter_map(|node| Some(view.replicas.get(node)?.generation)).max()?;
+        if newest_generation == self.newest_generation {
             return None;
         }
-        let was_led = self.anomalies.keys().all(|(property, ..)| *property != Property::Failover);
-        let (before, _) = std::mem::replace(&mut self.newest, (newest, view.now));
+        let had_leader = self.anomalies.keys().all(|(property, ..)| *property != Property::Failover);
+        let before = std::mem::replace(&mut self.newest_generation, newest_generation);
+        self.newest_since = view.now;
         // The votes were split, or the election is about to end.
         self.anomalies.remove(&NO_ELECTION);
         let has_settled = view.now > self.faults_since + self.timeout * SETTLING_TIMEOUTS;
-        (was_led && has_settled && self.faults.is_isolated(clique))
-            .then(|| (Property::Stability, format!("generation {newest} follows {before} without a fault")))
+        (had_leader && has_settled && self.faults.is_isolated(clique)).then(|| {
+            (Property::Stability, format!("generation {newest_generation} follows {before} without a fault"))
+        })
     }
 
     /// Reports a follower that loses a healthy leader. That follower would start an election if the other members allowed it.
@@ -134,7 +144,7 @@ impl Leadership {
         let leads = |node: &NodeId| view.replicas.get(node).is_some_and(|it| it.role == Role::Leader);
         let has_leader = |node: &NodeId| view.replicas.get(node).is_some_and(|it| it.leader.is_some());
         let lost = self.followers.iter().copied().find(|node| !has_leader(node));
-        let has_settled = view.now > self.faults_since.max(self.newest.1) + self.timeout;
+        let has_settled = view.now > self.faults_since.max(self.newest_since) + self.timeout;
         if !has_settled || !clique.iter().any(leads) {
             self.followers.clear();
             return None;
@@ -146,7 +156,7 @@ impl Leadership {
     /// Returns the replicas that are quiescent and should not be, each with the election timeouts for which that is tolerated.
     fn stale_quiescence(&self, view: &View) -> Vec<(Anomaly, u32)> {
         let faults = &self.faults;
-        let why = |node: NodeId, replica: &ReplicaView| {
+        let stale_reason = |node: NodeId, replica: &ReplicaView| {
             let at = replica.resting.filter(|_| faults.is_healthy(node))?;
             let is_same =
                 |leader: &ReplicaView| leader.resting == Some(at) && leader.commit == replica.commit;
@@ -159,7 +169,8 @@ impl Leadership {
                     .then_some("is quiescent in another state than its leader")
             }
         };
-        let stale = view.replicas.iter().filter_map(|(node, replica)| Some((*node, why(*node, replica)?)));
+        let stale =
+            view.replicas.iter().filter_map(|(node, replica)| Some((*node, stale_reason(*node, replica)?)));
         stale
             .map(|(node, what)| ((Property::RestAgreement, Some(node), what), STALE_QUIESCENCE_TIMEOUTS))
             .collect()
@@ -173,8 +184,8 @@ impl Leadership {
             replica.role == Role::Leader && faults.is_quorum(&faults.connected(**node))
         };
         let Some((leader, _)) = view.replicas.iter().filter(leads).max_by_key(|(_, it)| it.generation) else {
-            let silence = is_isolated.then_some((NO_ELECTION, FAILOVER_TIMEOUTS));
-            return silence
+            let no_election = is_isolated.then_some((NO_ELECTION, FAILOVER_TIMEOUTS));
+            return no_election
                 .into_iter()
                 .chain([((Property::Failover, None, "has no leader"), ELECTIONS_TIMEOUTS)])
                 .collect();
@@ -183,7 +194,7 @@ impl Leadership {
         let has_host_heartbeats =
             |node| matches!(faults.members.get(node), Some(MemberHealth::Healthy { quiesces: true, .. }));
         let may_quiesce = self.must_quiesce && is_isolated && connected.iter().all(has_host_heartbeats);
-        let is_idle = view.now > view.busy_at.max(self.newest.1) + self.timeout / 4;
+        let is_idle = view.now > view.busy_at.max(self.newest_since) + self.timeout / 4;
         let delay = |node: &NodeId| {
             let replica = view.replicas.get(node)?;
             if replica.leader != Some(*leader) {

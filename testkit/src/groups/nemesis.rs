@@ -89,7 +89,7 @@ impl LoadPeriod {
 
 impl<E: Engine> Cluster<E> {
     fn run_plan(&mut self) -> Result<Report, Failed> {
-        let ran = node::caught(|| {
+        let result = node::caught(|| {
             self.run_fault_phase();
             self.finish();
         });
@@ -97,7 +97,7 @@ impl<E: Engine> Cluster<E> {
         let state = self.state.lock();
         let (property, group) =
             (state.violation.as_ref().map(|(property, _)| *property), state.violation_group);
-        ran.map(|()| Report { digest, simulated, counts: state.counts.clone() }).map_err(|what| Failed {
+        result.map(|()| Report { digest, simulated, counts: state.counts.clone() }).map_err(|what| Failed {
             law: property,
             group,
             what,
@@ -126,16 +126,16 @@ impl<E: Engine> Cluster<E> {
                 }
             }
             if fault_at <= now {
-                let lasts = faults.one_in(LASTING_ONE_IN);
+                let is_long = faults.one_in(LASTING_ONE_IN);
                 if let Some(mut rng) = self.simulation.admit_fault(faults) {
-                    self.inject_random_fault(lasts, &mut rng);
+                    self.inject_random_fault(is_long, &mut rng);
                 }
                 // Some faults follow each other closely.
                 let micros =
                     faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> one_of(faults, [0, 0, 0, 0, 5]);
-                fault_at =
-                    now + if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
-                if lasts && faults.one_in(2) {
+                fault_at = now
+                    + if is_long { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
+                if is_long && faults.one_in(2) {
                     let idle = LoadPeriod { until: now + self.timeout * 3 / 2, ..LoadPeriod::default() };
                     loads.values_mut().for_each(|(period, _)| *period = idle);
                 }
@@ -160,12 +160,12 @@ impl<E: Engine> Cluster<E> {
         });
     }
 
-    fn inject_random_fault(&mut self, lasts: bool, rng: &mut Random) {
+    fn inject_random_fault(&mut self, is_long: bool, rng: &mut Random) {
         let millis = rng.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> rng.below(5);
-        let duration = if lasts { self.timeout * LASTING_TIMEOUTS } else { Duration::from_millis(millis) };
-        let (of_machines, of_groups) = (&self.plan.faults, &self.plan.group_faults);
-        let drawn = rng.below((of_machines.len() + of_groups.len()) as u64) as usize;
-        if let Some(&fault) = of_machines.get(drawn) {
+        let duration = if is_long { self.timeout * LASTING_TIMEOUTS } else { Duration::from_millis(millis) };
+        let (machine_faults, group_faults) = (&self.plan.faults, &self.plan.group_faults);
+        let drawn = rng.below((machine_faults.len() + group_faults.len()) as u64) as usize;
+        if let Some(&fault) = machine_faults.get(drawn) {
             let node = rng.between(1, self.plan.setup.nodes);
             self.simulation.inject_for(node, fault, duration);
             // The fault may end before the checkers' next poll.
@@ -177,7 +177,7 @@ impl<E: Engine> Cluster<E> {
             if affects_writes && !rng.one_in(3) {
                 self.write_everywhere(rng);
             }
-        } else if let Some(&fault) = of_groups.get(drawn - of_machines.len()) {
+        } else if let Some(&fault) = group_faults.get(drawn - machine_faults.len()) {
             self.inject(fault, duration, rng);
         }
     }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use consensus_api::{Engine, Error, GroupId, NodeId};
 
-use super::clients::absent;
+use super::clients::no_replica_error;
 use super::cluster::Cluster;
 use super::plan::{GroupFault, draw_members};
-use super::replacement::{Goal, Replacement, Step};
+use super::replacement::{Replacement, ReplacementGoal, Step};
 use crate::Random;
 use crate::hosts::{Health, Task};
 
@@ -42,7 +42,7 @@ impl<E: Engine> Cluster<E> {
             (node.into(), group.into(), self.simulation.now().saturating_add(duration));
         self.simulation.log(format_args!("group {group}: node {node} is held down for {duration:?}"));
         if let Some(placement) = self.state.lock().placement(group, node) {
-            placement.held_until = until;
+            placement.start_not_before = until;
         }
         self.reset_timers(group);
     }
@@ -84,7 +84,7 @@ impl<E: Engine> Cluster<E> {
         self.simulation.log(format_args!("group {group}: leadership is to go to {to:?}"));
         self.reset_timers(group);
         self.simulation.spawn(node, move |service, _| async move {
-            service.replica(group).ok_or_else(absent)?.transfer_leadership(to).await
+            service.replica(group).ok_or_else(no_replica_error)?.transfer_leadership(to).await
         })
     }
 
@@ -133,7 +133,7 @@ impl<E: Engine> Cluster<E> {
         else {
             return false;
         };
-        let goal = Goal { group, old, store, new };
+        let goal = ReplacementGoal { group, old, store, new };
         self.state.lock().former_stores.insert(store);
         self.simulation.log(format_args!("{goal:?} begins with {first:?}"));
         self.replacements.insert(group, Replacement::new(goal, first));
@@ -180,7 +180,7 @@ impl<E: Engine> Cluster<E> {
             GroupFault::Snapshot => {
                 self.state.lock().group(group).busy_at = self.simulation.now();
                 self.simulation.spawn(node, move |service, _| async move {
-                    service.replica(group).ok_or_else(absent)?.take_snapshot().await
+                    service.replica(group).ok_or_else(no_replica_error)?.take_snapshot().await
                 });
             }
             GroupFault::Restart | GroupFault::Found | GroupFault::Transfer => {}

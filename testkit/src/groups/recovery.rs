@@ -23,7 +23,7 @@ impl<E: Engine> Cluster<E> {
             group
                 .placements
                 .values_mut()
-                .for_each(|placement| placement.held_until = placement.held_until.min(now));
+                .for_each(|placement| placement.start_not_before = placement.start_not_before.min(now));
         }
         self.check_histories();
         let groups = self.groups();
@@ -68,7 +68,7 @@ impl<E: Engine> Cluster<E> {
         for (((group, node), write), read) in placements.into_iter().zip(writes).zip(reads) {
             let (status, mut state) = (self.status(node, group), self.state.lock());
             let violations = match write.take().and(read.take()) {
-                Some(ledger) => state.group(group).history.check_answers(&ledger),
+                Some(ledger) => state.group(group).history.check_responses(&ledger),
                 None => vec![(Property::Convergence, format!("node {node} serves no client: {status:?}"))],
             };
             state.violate_all(group, violations);
@@ -103,9 +103,14 @@ impl<E: Engine> Cluster<E> {
         self.run_until(limit, |cluster| groups.iter().all(|group| quiesces(cluster, group)));
         for node in self.simulation.nodes() {
             let Some(service) = self.simulation.app(node) else { continue };
-            let own: Vec<_> = groups.iter().filter_map(|group| self.replicas(*group).remove(&node)).collect();
-            let leading = own.iter().filter(|replica| replica.role == Role::Leader).count();
-            let seen = (own.len(), leading, own.iter().filter(|replica| replica.resting.is_some()).count());
+            let replicas: Vec<_> =
+                groups.iter().filter_map(|group| self.replicas(*group).remove(&node)).collect();
+            let leading = replicas.iter().filter(|replica| replica.role == Role::Leader).count();
+            let seen = (
+                replicas.len(),
+                leading,
+                replicas.iter().filter(|replica| replica.resting.is_some()).count(),
+            );
             let status = service.host().status();
             if (status.groups, status.leading, status.resting) != seen {
                 let what = format!(

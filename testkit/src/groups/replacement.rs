@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus_api::{Engine, Error, GroupId, NodeId, StoreId};
 
-use super::clients::absent;
+use super::clients::no_replica_error;
 use super::service::Service;
 use super::state::{ClusterState, Placement};
 use crate::hosts::{Simulation, Task};
@@ -17,7 +17,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// The replacement to perform.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Goal {
+pub(super) struct ReplacementGoal {
     pub(super) group: GroupId,
     pub(super) old: NodeId,
     /// The log id that the membership records for `old`.
@@ -39,7 +39,7 @@ pub(super) enum Step {
 }
 
 pub(super) struct Replacement {
-    goal: Goal,
+    goal: ReplacementGoal,
     pub(super) step: Step,
     /// The current attempt. It returns whether the step is complete.
     task: Option<Task<bool>>,
@@ -49,7 +49,7 @@ pub(super) struct Replacement {
 }
 
 impl Replacement {
-    pub(super) const fn new(goal: Goal, step: Step) -> Self {
+    pub(super) const fn new(goal: ReplacementGoal, step: Step) -> Self {
         Self { goal, step, task: None, attempts: 0, placement: None }
     }
 
@@ -93,7 +93,7 @@ impl Replacement {
     }
 
     fn complete_step(&mut self, state: &mut ClusterState) {
-        let Goal { group, old, new, .. } = self.goal;
+        let ReplacementGoal { group, old, new, .. } = self.goal;
         self.step = match self.step {
             Step::Lose => {
                 state.count("logs lost");
@@ -115,11 +115,15 @@ impl Replacement {
 
 impl<E: Engine> Service<E> {
     /// Returns whether the step is complete.
-    async fn attempt(&self, Goal { group, old, store, new }: Goal, step: Step) -> Result<bool, Error> {
+    async fn attempt(
+        &self,
+        ReplacementGoal { group, old, store, new }: ReplacementGoal,
+        step: Step,
+    ) -> Result<bool, Error> {
         if matches!(step, Step::Lose | Step::Wipe) {
             return self.remove(group).await.map(|()| true);
         }
-        let replica = self.replica(group).ok_or_else(absent)?;
+        let replica = self.replica(group).ok_or_else(no_replica_error)?;
         let members = replica.members().await?;
         if members.contains(old) && members.store(old) == Some(store) {
             replica.remove(old).await?;

@@ -84,7 +84,8 @@ impl<E: Engine> Service<E> {
         let Auditor { process, state, models } = self.auditor.clone();
         let (node, initial_members) = (process.id(), state.lock().group(group).initial_members.clone());
         let placement = state.lock().placement(group, node).copied();
-        let Some(placement) = placement.filter(|placement| placement.held_until <= process.now()) else {
+        let Some(placement) = placement.filter(|placement| placement.start_not_before <= process.now())
+        else {
             return Ok(());
         };
         if self.replica(group).is_some() {

@@ -49,7 +49,7 @@ pub(super) struct Group {
 pub(super) struct Placement {
     pub(super) joins: bool,
     /// The replica is not started before this time.
-    pub(super) held_until: Duration,
+    pub(super) start_not_before: Duration,
     /// The replica's log reports no write as durable before this time.
     pub(super) stalled_until: Duration,
 }

@@ -48,7 +48,7 @@ pub(super) struct ActiveFaults {
     /// The cut links, as sender and receiver.
     pub(super) cuts: BTreeSet<(NodeId, NodeId)>,
     /// Whether frames are being lost or delayed, the membership is changing, or the bootstrap may be incomplete.
-    pub(super) is_unsettled: bool,
+    pub(super) is_unstable: bool,
 }
 
 impl ActiveFaults {

@@ -39,6 +39,7 @@ fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
     rest.try_get_u8().ok().filter(|kind| *kind == BUNDLE)?;
     while let Ok(kind) = rest.try_get_u8() {
         let skipped = match kind {
+            // A message of a group. Kind 2 is the last message, whose body is the body of the bundle.
             1 | 2 => {
                 let offset = frame.head.len() - rest.len();
                 found.push((GroupId(rest.get_u32_le()), offset));
@@ -46,14 +47,18 @@ fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
                 rest.advance(head_bytes as usize);
                 if kind == 1 { rest.get_u32_le() as usize } else { 0 }
             }
+            // A host heartbeat.
             3 => 3 * 8 + 1,
+            // A quiescence record.
             4 => {
                 rest.advance(4);
                 Generation::decode(&mut rest).expect("the simulated network damages no frame");
                 rest.advance(8 + 4);
                 rest.get_u8().into()
             }
+            // A group is no longer quiescent, or its leader is to be woken.
             5 | 6 => 4,
+            // The start and the end of a full resync.
             7 | 8 => 0,
             _ => panic!("a bundle has an item of kind {kind}; teach the simulator its length"),
         };

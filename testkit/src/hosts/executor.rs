@@ -49,9 +49,10 @@ pub(super) struct Executor {
 impl Executor {
     pub(super) fn new(poll_state: Shared<PollState>) -> Self {
         install_panic_hook();
-        let parks = poll_state.clone();
-        let runtime = Builder::new_current_thread().on_thread_park(move || parks.lock().end()).build();
-        Self { runtime: runtime.expect("a runtime without drivers asks nothing of the system"), poll_state }
+        let state_on_park = poll_state.clone();
+        let runtime =
+            Builder::new_current_thread().on_thread_park(move || state_on_park.lock().end()).build();
+        Self { runtime: runtime.expect("a runtime without drivers needs no system resources"), poll_state }
     }
 
     pub(super) fn handle(&self) -> &Handle {
@@ -86,13 +87,13 @@ impl Executor {
 fn install_panic_hook() {
     static HOOKED: Once = Once::new();
     HOOKED.call_once(|| {
-        let earlier = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             // The thread-local may be destroyed already. No process is being polled in that case.
             let _ = PANIC.try_with(|first| {
                 first.borrow_mut().get_or_insert_with(|| panic.to_string());
             });
-            earlier(panic);
+            previous_hook(panic);
         }));
     });
 }

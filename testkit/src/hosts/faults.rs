@@ -286,8 +286,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             Fault::DiskFull => drop(self.inject_disk_fault_until(node, DiskFault::StaysFull, until)),
             Fault::DiskStall => self.stall_disk(node, duration),
             Fault::WallJump => {
-                let most = WALL_JUMP_MILLIS_MAX[self.rng.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
-                let skew_millis = self.rng.between(0, 2 * most).cast_signed() - most.cast_signed();
+                let limit = WALL_JUMP_MILLIS_MAX[self.rng.below(WALL_JUMP_MILLIS_MAX.len() as u64) as usize];
+                let skew_millis = self.rng.between(0, 2 * limit).cast_signed() - limit.cast_signed();
                 self.set_wall(node, skew_millis, None);
                 self.scheduler.lock().queue.schedule_at(until, Event::WallJumpEnd(node));
             }
@@ -301,8 +301,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         if self.rng.one_in(4) {
             return self.end(node, end, Some(down_for));
         }
-        let most = if self.rng.one_in(2) { 2 } else { CRASH_OPERATIONS_MAX };
-        let operations = self.rng.below(most);
+        let limit = if self.rng.one_in(2) { 2 } else { CRASH_OPERATIONS_MAX };
+        let operations = self.rng.below(limit);
         self.schedule_crash(node, operations, PendingCrash { end, down_for: Some(down_for) });
     }
 

@@ -11,24 +11,24 @@ use consensus_api::{
 
 use super::network::SimulatedTransport;
 use super::process::Process;
-use super::replica_faults::{ReplicaFault, ReplicaFaults, Work};
+use super::replica_faults::{PendingWork, ReplicaFault, ReplicaFaults};
 use super::scheduler::Event;
 
 /// The storage or the transport of a process, subject to [`ReplicaFaults`]. See [`ReplicaFaults::wrap`].
 #[derive(Debug)]
 pub struct Faulty<T> {
-    part: T,
+    inner: T,
     process: Process,
     replica_faults: ReplicaFaults,
 }
 
 impl ReplicaFaults {
     /// Wraps the storage or the transport of a host, so that these faults apply to it.
-    pub fn wrap<T>(&self, process: &Process, part: T) -> Faulty<T> {
-        Faulty { part, process: process.clone(), replica_faults: self.clone() }
+    pub fn wrap<T>(&self, process: &Process, inner: T) -> Faulty<T> {
+        Faulty { inner, process: process.clone(), replica_faults: self.clone() }
     }
 
-    fn with_work(&self, node: NodeId, change: impl FnOnce(&mut Work)) {
+    fn with_work(&self, node: NodeId, change: impl FnOnce(&mut PendingWork)) {
         change(self.0.lock().work.entry(node).or_default());
     }
 }
@@ -37,7 +37,7 @@ impl<S: GroupStorage> GroupStorage for Faulty<S> {
     type Log = FaultyLog<S::Log>;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
-        self.part.engine()
+        self.inner.engine()
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
@@ -45,29 +45,29 @@ impl<S: GroupStorage> GroupStorage for Faulty<S> {
         let unfinished = state.work.remove(&self.process.id()).unwrap_or_default();
         state.counts.ends_amid_batches += u64::from(unfinished.writing.len() > 1);
         state.counts.ends_amid_removals += u64::from(unfinished.removals > 0);
-        self.part.attach(identity)
+        self.inner.attach(identity)
     }
 
     fn groups(&self) -> Vec<GroupId> {
-        self.part.groups()
+        self.inner.groups()
     }
 
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
         let mut state = self.replica_faults.0.lock();
-        if state.end_of(ReplicaFault::Absent, &self.process, group).is_some() {
-            state.counts.refused_starts += u64::from(self.part.groups().contains(&group));
+        if state.fault_end(ReplicaFault::Absent, &self.process, group).is_some() {
+            state.counts.refused_starts += u64::from(self.inner.groups().contains(&group));
             return Err(StorageError::Unsupported {
                 what: "opening this log while the simulator injects `ReplicaFault::Absent`",
             });
         }
         state.replay(&self.process, group);
-        let log = self.replica_faults.wrap(&self.process, self.part.log(group)?);
+        let log = self.replica_faults.wrap(&self.process, self.inner.log(group)?);
         Ok(FaultyLog { log, group, awaited: None, wakes_at: Duration::ZERO })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
         let (replica_faults, node, removal) =
-            (self.replica_faults.clone(), self.process.id(), self.part.remove(group));
+            (self.replica_faults.clone(), self.process.id(), self.inner.remove(group));
         replica_faults.0.lock().keep_last_frames(node, group);
         replica_faults.with_work(node, |work| {
             work.writing.retain(|other| *other != group);
@@ -81,7 +81,7 @@ impl<S: GroupStorage> GroupStorage for Faulty<S> {
     }
 
     fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
-        self.part.poll_work(cx, overdue)
+        self.inner.poll_work(cx, overdue)
     }
 }
 
@@ -100,24 +100,24 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
     type Reader = L::Reader;
 
     fn engine(&self) -> Result<Option<String>, StorageError> {
-        self.log.part.engine()
+        self.log.inner.engine()
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        self.log.part.attach(identity)
+        self.log.inner.attach(identity)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        let Faulty { part, process, replica_faults } = &mut self.log;
+        let Faulty { inner, process, replica_faults } = &mut self.log;
         if !batch.is_lazy() && self.awaited.replace(seq).is_none() {
             replica_faults.with_work(process.id(), |work| work.writing.push(self.group));
         }
-        part.submit(seq, batch)
+        inner.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        let Faulty { part, process, replica_faults } = &mut self.log;
-        let stalled_until = replica_faults.0.lock().end_of(ReplicaFault::Stalled, process, self.group);
+        let Faulty { inner, process, replica_faults } = &mut self.log;
+        let stalled_until = replica_faults.0.lock().fault_end(ReplicaFault::Stalled, process, self.group);
         if let Some(until) = stalled_until {
             replica_faults.0.lock().counts.stalled_writes += u64::from(self.awaited.is_some());
             if std::mem::replace(&mut self.wakes_at, until) != until {
@@ -125,7 +125,7 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
             }
             return Poll::Pending;
         }
-        let durable = ready!(part.poll_durable(cx))?;
+        let durable = ready!(inner.poll_durable(cx))?;
         if self.awaited.take_if(|awaited| *awaited <= durable).is_some() {
             replica_faults.with_work(process.id(), |work| work.writing.retain(|other| *other != self.group));
         }
@@ -133,30 +133,30 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
     }
 
     fn room(&self) -> DiskSpace {
-        self.log.part.room()
+        self.log.inner.room()
     }
 
     fn reader(&self) -> L::Reader {
-        self.log.part.reader()
+        self.log.inner.reader()
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        self.log.part.snapshots()
+        self.log.inner.snapshots()
     }
 }
 
 impl Transport for Faulty<SimulatedTransport> {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
-        self.part.attach(identity)
+        self.inner.attach(identity)
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        self.part.send(to, lane, frame)
+        self.inner.send(to, lane, frame)
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         loop {
-            let arrival = ready!(self.part.poll_arrival(cx));
+            let arrival = ready!(self.inner.poll_arrival(cx));
             let TransportEvent::Frame { from, frame } = arrival else { return Poll::Ready(arrival) };
             if let Some(frame) = self.replica_faults.0.lock().admit(from, &self.process, frame) {
                 return Poll::Ready(TransportEvent::Frame { from, frame });
@@ -165,6 +165,6 @@ impl Transport for Faulty<SimulatedTransport> {
     }
 
     fn frame_bytes_max(&self) -> usize {
-        self.part.frame_bytes_max()
+        self.inner.frame_bytes_max()
     }
 }

@@ -117,7 +117,7 @@ pub(super) struct Running<A> {
 impl<A> Drop for Running<A> {
     fn drop(&mut self) {
         // A handle may spawn a task when it is dropped.
-        let _within = self.executor.handle().enter();
+        let _runtime_guard = self.executor.handle().enter();
         let _app = self.app.lock().take();
     }
 }

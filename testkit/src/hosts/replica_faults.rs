@@ -47,7 +47,7 @@ pub struct ReplicaFaultCounts {
 
 /// The operations in flight on the storage of a process.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct PendingWork {
     /// The groups with a write in flight.
     pub(super) writing: Vec<GroupId>,
     pub(super) removals: usize,
@@ -60,7 +60,7 @@ type GroupLink = (GroupId, NodeId, NodeId);
 pub(super) struct State {
     until: BTreeMap<(NodeId, ReplicaFault, GroupId), Duration>,
     pub(super) counts: ReplicaFaultCounts,
-    pub(super) work: BTreeMap<NodeId, Work>,
+    pub(super) work: BTreeMap<NodeId, PendingWork>,
     replay_delay_max: Option<Duration>,
     recent: BTreeMap<GroupLink, VecDeque<Frame>>,
     /// The last frames from and to each removed replica.
@@ -102,21 +102,26 @@ impl ReplicaFaults {
 
 impl State {
     /// Returns the end of a fault, if the fault is active.
-    pub(super) fn end_of(&self, fault: ReplicaFault, at: &Process, group: GroupId) -> Option<Duration> {
-        self.until.get(&(at.id(), fault, group)).copied().filter(|until| at.now() < *until)
+    pub(super) fn fault_end(
+        &self,
+        fault: ReplicaFault,
+        process: &Process,
+        group: GroupId,
+    ) -> Option<Duration> {
+        self.until.get(&(process.id(), fault, group)).copied().filter(|until| process.now() < *until)
     }
 
     /// Filters an incoming frame, and keeps it for replay. Returns the part that the process receives.
-    pub(super) fn admit(&mut self, from: NodeId, at: &Process, mut frame: Frame) -> Option<Frame> {
+    pub(super) fn admit(&mut self, from: NodeId, process: &Process, mut frame: Frame) -> Option<Frame> {
         if self.until.is_empty() && self.replay_delay_max.is_none() {
             return Some(frame);
         }
         for group in bundle::groups(&frame) {
-            if self.end_of(ReplicaFault::Deaf, at, group).is_some() {
+            if self.fault_end(ReplicaFault::Deaf, process, group).is_some() {
                 self.counts.untaken_frames += 1;
                 frame = bundle::without(group, frame)?;
             } else {
-                let recent = self.recent.entry((group, from, at.id())).or_default();
+                let recent = self.recent.entry((group, from, process.id())).or_default();
                 recent.truncate(KEPT_FRAMES_MAX - 1);
                 recent.push_front(frame.clone());
             }
@@ -126,20 +131,23 @@ impl State {
 
     /// Saves the last frames from and to a replica that is being removed.
     pub(super) fn keep_last_frames(&mut self, node: NodeId, group: GroupId) {
-        let links =
-            self.recent.iter().filter(|((of, from, to), _)| *of == group && [from, to].contains(&&node));
+        let links = self
+            .recent
+            .iter()
+            .filter(|((link_group, from, to), _)| *link_group == group && [from, to].contains(&&node));
         let frames = links.flat_map(|(link, frames)| frames.iter().map(|frame| (*link, frame.clone())));
         self.removed_replicas.insert((node, group), frames.collect());
     }
 
     /// Schedules the replay of the frames that were saved for the predecessor of a starting replica.
-    pub(super) fn replay(&mut self, at: &Process, group: GroupId) {
-        let frames = self.removed_replicas.remove(&(at.id(), group));
+    pub(super) fn replay(&mut self, process: &Process, group: GroupId) {
+        let frames = self.removed_replicas.remove(&(process.id(), group));
         let Some((frames, delay_max)) = frames.zip(self.replay_delay_max) else { return };
-        let mut rng = at.random("echoes").stream("before", self.counts.echoes);
+        let mut rng = process.random("echoes").stream("before", self.counts.echoes);
         for ((_, from, to), frame) in frames {
             self.counts.echoes += 1;
-            at.scheduler
+            process
+                .scheduler
                 .lock()
                 .queue
                 .schedule_in(skewed(&mut rng, delay_max), Packet::injected(from, to, frame).into());

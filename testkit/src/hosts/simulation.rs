@@ -265,17 +265,17 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let process =
             Process { node, incarnation, rng, clock, scheduler, disk_state, exit: Shared::default() };
         let (executor, app) = (Executor::new(poll_state), Shared::new(None));
-        let within = executor.handle().enter();
+        let runtime_guard = executor.handle().enter();
         let transport = SimulatedTransport { sockets, node, incarnation };
         let starting = machine.installation.boot(process.clone(), transport, &setup);
-        let (exits, started) = (process.clone(), app.clone());
+        let (exiting_process, started) = (process.clone(), app.clone());
         tokio::spawn(async move {
             match async { starting?.await }.await {
                 Ok(app) => *started.lock() = Some(app),
-                Err(error) => exits.exit(format_args!("it cannot start: {error}")),
+                Err(error) => exiting_process.exit(format_args!("the program cannot start: {error}")),
             }
         });
-        drop(within);
+        drop(runtime_guard);
         machine.running =
             Some(Running { process, app, executor, paused_until: Duration::ZERO, pending_crash: None });
     }
@@ -350,8 +350,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let machine = self.machine(node);
         machine.is_poll_scheduled = false;
         let Some(running) = machine.unpaused(now) else { return };
-        let (ran, exit) = (running.executor.run(), running.process.exit.lock().take());
-        if let Err(what) = ran {
+        let (result, exit) = (running.executor.run(), running.process.exit.lock().take());
+        if let Err(what) = result {
             self.fail(format_args!("node {node} {what}"));
         }
         if let Some(cause) = exit {

@@ -103,16 +103,16 @@ impl Scenario {
         (0..self.rng.between(2, 5)).map(|_| self.rng.next() | 1 << 63).collect()
     }
 
-    fn draw_other_source(&mut self, right: &Source) -> Source {
-        match (right, self.draw_source()) {
+    fn draw_other_source(&mut self, correct: &Source) -> Source {
+        match (correct, self.draw_source()) {
             // A reversed state has the same length and the same bytes, in another order.
             (Source::Given(values), Source::Given(_)) if !values.is_empty() && self.rng.one_in(2) => {
                 Source::Given(values.iter().rev().copied().collect())
             }
-            (Source::Given(right), Source::Given(other)) if *right == other => {
+            (Source::Given(correct), Source::Given(other)) if *correct == other => {
                 Source::Given(self.draw_values())
             }
-            (Source::Restored(right), Source::Restored(other)) if right.values == other.values => {
+            (Source::Restored(correct), Source::Restored(other)) if correct.values == other.values => {
                 Source::Given(Vec::new())
             }
             (_, other) => other,
@@ -123,23 +123,26 @@ impl Scenario {
         let incarnation = self.world.lock().incarnation();
         let mut placement = Placement { incarnation, members: members.to_vec(), ..Placement::default() };
         match source {
-            Source::Given(values) => placement.given = values,
+            Source::Given(values) => placement.initial_values = values,
             Source::Restored(backup) => {
                 placement.has_wrong_backup = is_wrong;
                 self.do_jobs([host], &Job::Restore(backup, members.to_vec()));
             }
         }
-        self.placement(host, placement);
+        self.set_placement(host, placement);
         self.maybe_crash(host);
     }
 
     /// Starts a replica on the log of the previous incarnation.
     fn start_stale(&mut self, host: NodeId, members: &[NodeId]) {
         let incarnation = self.world.lock().incarnation() - 1;
-        self.placement(host, Placement { incarnation, members: members.to_vec(), ..Placement::default() });
+        self.set_placement(
+            host,
+            Placement { incarnation, members: members.to_vec(), ..Placement::default() },
+        );
     }
 
-    fn placement(&self, host: NodeId, placement: Placement) {
+    fn set_placement(&self, host: NodeId, placement: Placement) {
         self.simulation.log(format_args!("node {host} is to run {placement:?}"));
         self.world.lock().placements.insert(host, placement);
     }
@@ -154,9 +157,9 @@ impl Scenario {
         } else {
             if self.rng.one_in(2) {
                 self.world.lock().count("new members with a state");
-                placement.given = self.draw_values();
+                placement.initial_values = self.draw_values();
             }
-            self.placement(host, placement.clone());
+            self.set_placement(host, placement.clone());
         }
         self.retry(&format!("node {host} is a learner"), members, move |replica, _| async move {
             replica.node.add_learner(host, "").await.is_ok()
@@ -165,7 +168,7 @@ impl Scenario {
             self.run_for_up_to(MISTAKE_MILLIS_MAX);
             self.write(members);
             self.delete([host]);
-            self.placement(host, placement);
+            self.set_placement(host, placement);
         }
         self.retry(&format!("node {host} is a voter"), members, move |replica, _| async move {
             replica.node.promote(host).await.is_ok()

@@ -80,7 +80,7 @@ impl<E: Engine> Service<E> {
                             world.placements.remove(&id);
                             world.jobs.remove(&id);
                         }
-                        Err(error) => self.failed(&format!("cannot remove its log: {error}")),
+                        Err(error) => self.exit_on_failure(&format!("cannot remove its log: {error}")),
                     }
                 }
                 Some(Job::Backup | Job::Restore(..)) => self.process.exit("a tool needs its storage"),
@@ -97,19 +97,22 @@ impl<E: Engine> Service<E> {
         let Some(replica) = self.slot.lock().clone() else { return self.start(placement) };
         let Some(cause) = replica.node.watch().borrow().stopped.clone() else { return };
         *self.slot.lock() = None;
-        if placement.members.is_empty() && !placement.given.is_empty() && cause.contains("was given a state")
+        if placement.members.is_empty()
+            && !placement.initial_values.is_empty()
+            && cause.contains("was given a state")
         {
             let mut world = self.world.lock();
             world.count("given states refused");
-            world.placements.insert(id, Placement { given: Vec::new(), ..placement });
+            world.placements.insert(id, Placement { initial_values: Vec::new(), ..placement });
         } else {
-            self.failed(&format!("has stopped: {cause}"));
+            self.exit_on_failure(&format!("has stopped: {cause}"));
         }
     }
 
-    fn start(&self, Placement { incarnation, members, given, .. }: Placement) {
+    fn start(&self, Placement { incarnation, members, initial_values, .. }: Placement) {
         let id = self.process.id();
-        let machine = Machine { node: id, incarnation, values: Values(given), world: self.world.clone() };
+        let machine =
+            Machine { node: id, incarnation, values: Values(initial_values), world: self.world.clone() };
         let started = if members.is_empty() {
             self.host.group(GROUP, [id], machine).join().start()
         } else {
@@ -119,12 +122,12 @@ impl<E: Engine> Service<E> {
             Ok(node) => *self.slot.lock() = Some(Replica { node, incarnation }),
             // The previous replica has not ended yet.
             Err(StartError::Group { problem, .. }) if problem.starts_with("is in use") => {}
-            Err(error) => self.failed(&format!("cannot start its replica: {error}")),
+            Err(error) => self.exit_on_failure(&format!("cannot start its replica: {error}")),
         }
     }
 
     /// Ends the process after a failure. The failure is a violation unless the disk had a fault.
-    fn failed(&self, what: &str) {
+    fn exit_on_failure(&self, what: &str) {
         if !self.process.may_disk_fail() {
             self.world.lock().report(self.process.id(), Err((Property::Progress, what.to_owned())));
         }

@@ -41,7 +41,7 @@ pub(super) struct Placement {
     /// The initial members. Empty for a replica that waits to be added.
     pub(super) members: Vec<NodeId>,
     /// The initial values of the state machine.
-    pub(super) given: Vec<u64>,
+    pub(super) initial_values: Vec<u64>,
     pub(super) has_wrong_backup: bool,
 }
 

@@ -10,18 +10,18 @@ use crate::model::Model;
 /// The contents of a log, together with the [`LogSummary`] that a storage would report for them.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Image {
-    outline: LogSummary,
+    summary: LogSummary,
     model: Model,
 }
 
 impl Image {
     /// Builds an image from the summary and the entries that a storage reports.
-    pub(crate) fn of(outline: LogSummary, entries: Vec<Entry>) -> Self {
-        let LogSummary { compacted, compacted_generation, watermark, .. } = outline;
-        let (hard_state, snapshot) = (outline.hard_state.clone(), outline.snapshot.clone());
+    pub(crate) fn of(summary: LogSummary, entries: Vec<Entry>) -> Self {
+        let LogSummary { compacted, compacted_generation, watermark, .. } = summary;
+        let (hard_state, snapshot) = (summary.hard_state.clone(), summary.snapshot.clone());
         let entries = entries.into_iter().map(|entry| (entry.index, entry)).collect();
         Self {
-            outline,
+            summary,
             model: Model { entries, hard_state, snapshot, compacted, compacted_generation, watermark },
         }
     }
@@ -29,7 +29,7 @@ impl Image {
     /// Applies the operations of `batch`.
     pub fn write(&mut self, batch: Batch) {
         for op in batch.ops() {
-            self.outline.replay(op);
+            self.summary.replay(op);
             self.model.write(op);
         }
     }
@@ -47,9 +47,9 @@ impl Image {
     /// Returns whether both images are equal, ignoring the watermark, which is only a hint.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         let without_hints = |image: &Self| {
-            let mut outline = image.outline.clone();
-            outline.watermark = Index::ZERO;
-            outline
+            let mut summary = image.summary.clone();
+            summary.watermark = Index::ZERO;
+            summary
         };
         self.entries() == other.entries() && without_hints(self) == without_hints(other)
     }
@@ -57,12 +57,12 @@ impl Image {
     /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot covers the index.
     pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
         let in_log = self.entries().get(&index).is_some_and(|entry| fingerprint(entry) == expected);
-        in_log || self.outline.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
+        in_log || self.summary.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
     }
 
     /// Returns the log summary.
     pub fn outline(&self) -> &LogSummary {
-        &self.outline
+        &self.summary
     }
 
     /// Returns the entries by index.

@@ -29,8 +29,8 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
         true
     }
 
-    /// Reduces a number in the plan, such as its length, by bisection. `get` reads the number, and `with` returns a plan with another.
-    pub(crate) fn minimize(&mut self, get: impl Fn(&P) -> u64, with: impl Fn(&P, u64) -> P) {
+    /// Reduces a number in the plan, such as its length, by bisection. `get` reads the number, and `with_value` returns a plan with another.
+    pub(crate) fn minimize(&mut self, get: impl Fn(&P) -> u64, with_value: impl Fn(&P, u64) -> P) {
         let mut low = 0;
         for _ in 0..BISECTIONS_MAX {
             let high = get(&self.plan);
@@ -38,20 +38,20 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
                 return;
             }
             let middle = low + (high - low) / 2;
-            if !self.attempt(with(&self.plan, middle)) {
+            if !self.attempt(with_value(&self.plan, middle)) {
                 low = middle;
             }
         }
     }
 
     /// Sets as many bits as possible in the plan's mask of skipped faults: halves of the mask first, then ever smaller blocks.
-    /// `get` reads the mask, and `with` returns a plan with another mask.
-    pub(crate) fn skip_faults(&mut self, get: impl Fn(&P) -> u64, with: impl Fn(&P, u64) -> P) {
+    /// `get` reads the mask, and `with_value` returns a plan with another mask.
+    pub(crate) fn skip_faults(&mut self, get: impl Fn(&P) -> u64, with_value: impl Fn(&P, u64) -> P) {
         for width in [32, 16, 8, 4, 2, 1] {
             for first in (0..u64::BITS).step_by(width) {
                 let (skip, block) = (get(&self.plan), ((1 << width) - 1) << first);
                 if skip & block != block {
-                    self.attempt(with(&self.plan, skip | block));
+                    self.attempt(with_value(&self.plan, skip | block));
                 }
             }
         }

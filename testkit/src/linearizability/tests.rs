@@ -27,7 +27,7 @@ fn overlapping_calls_need_one_consistent_order() {
     assert!(is_linearizable(&[write, Call::read(1, 2, None), Call::read(3, 4, Some(1))]));
     assert!(
         !is_linearizable(&[write, Call::read(1, 2, Some(1)), Call::read(3, 4, None)]),
-        "it was seen, and then not"
+        "a read saw the write, and a later read missed it"
     );
 }
 
@@ -44,12 +44,15 @@ fn write_without_response_applies_at_most_once_after_invocation() {
     let lost = Call::write(5, None, 9);
     assert!(is_linearizable(&[lost, Call::read(6, 7, None), Call::read(100, 101, Some(9))]));
     assert!(is_linearizable(&[lost, Call::read(100, 101, None)]));
-    assert!(!is_linearizable(&[Call::read(1, 2, Some(9)), lost]), "before it was asked");
+    assert!(
+        !is_linearizable(&[Call::read(1, 2, Some(9)), lost]),
+        "the value was read before the write was invoked"
+    );
     let other = Call::write(20, Some(21), 3);
     let reads = [Call::read(10, 11, Some(9)), Call::read(30, 31, Some(9))];
     assert!(
         !is_linearizable(&[&[lost, other][..], &reads[..]].concat()),
-        "once before the other, and once after"
+        "the write would take effect twice"
     );
 }
 
@@ -67,17 +70,17 @@ fn brute_force(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> boo
         return true;
     }
     let soonest = left.iter().filter_map(|at| calls[*at].answered).min().unwrap_or(u64::MAX);
-    for place in 0..left.len() {
-        let call = calls[left[place]];
+    for position in 0..left.len() {
+        let call = calls[left[position]];
         let value = match call.action {
             _ if call.invoked > soonest => continue,
             Action::Write(value) => Some(value),
             Action::Read(saw) if saw == value => saw,
             Action::Read(_) => continue,
         };
-        let at = left.remove(place);
+        let at = left.remove(position);
         let found = brute_force(calls, left, value);
-        left.insert(place, at);
+        left.insert(position, at);
         if found {
             return true;
         }
@@ -147,7 +150,7 @@ fn history_of_10_000_calls_is_checked() {
         // Adds a stale read of the first written value.
         let (first, last) =
             (calls.iter().find(|call| matches!(call.action, Action::Write(_))).copied(), calls.len() - 1);
-        let Some(Call { action: Action::Write(old), .. }) = first else { panic!("it wrote") };
+        let Some(Call { action: Action::Write(old), .. }) = first else { panic!("the history has a write") };
         let end = calls[last].invoked + 1000;
         calls.push(Call::read(end, end + 1, Some(old)));
         assert!(!is_linearizable(&calls));

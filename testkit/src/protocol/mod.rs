@@ -64,7 +64,8 @@ pub struct EngineMember<E: Engine> {
     /// Packets with entries that the member sends to itself. They are delivered after the current step.
     own_packets: VecDeque<Packet<E::Message>>,
     is_stepping: bool,
-    pub(crate) held: Vec<(WriteSeq, NodeId, E::Message)>,
+    /// Messages that wait until a write is durable, each with that write and its receiver.
+    pub(crate) waiting_for_sync: Vec<(WriteSeq, NodeId, E::Message)>,
     /// The applied index.
     pub applied: Index,
     /// The outcomes of proposals and admin requests, in the order reported.
@@ -185,7 +186,7 @@ impl<E: Engine> Cluster<E> {
             effects: Effects::new(),
             own_packets: VecDeque::new(),
             is_stepping: false,
-            held: Vec::new(),
+            waiting_for_sync: Vec::new(),
             applied: Index::ZERO,
             proposals: Vec::new(),
             reads: Vec::new(),
@@ -213,7 +214,7 @@ impl<E: Engine> Cluster<E> {
         member.engine = None;
         member.disk.crash();
         member.own_packets.clear();
-        member.held.clear();
+        member.waiting_for_sync.clear();
         member.loading.clear();
         member.snapshots_needed.clear();
     }
@@ -222,7 +223,7 @@ impl<E: Engine> Cluster<E> {
     pub fn restart(&mut self, id: u64) {
         self.crash(id);
         self.member_mut(id).incarnation += 1;
-        let engine = self.recover(self.setup(id)).expect("it recovers");
+        let engine = self.recover(self.setup(id)).expect("the engine recovers from its disk");
         engine.check();
         let member = self.member_mut(id);
         member.effects = Effects::new();
@@ -272,7 +273,7 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the engine of a member. Panics if the member is down.
     pub fn engine(&self, id: u64) -> &E {
-        self.member(id).engine.as_ref().expect("it is up")
+        self.member(id).engine.as_ref().expect("the member is running")
     }
 
     /// Returns whether a member is running.

@@ -19,7 +19,7 @@ impl<E: Engine> Cluster<E> {
         // Encodes and decodes every message, which tests the encoding, too.
         let mut bytes = BytesMut::new();
         packet.message.encode(&mut bytes);
-        let message = E::Message::decode(bytes.freeze()).expect("it was just encoded");
+        let message = E::Message::decode(bytes.freeze()).expect("an encoded message decodes");
         assert_eq!(message, packet.message);
         if self.members.contains_key(&packet.to) {
             let from = NodeId(packet.from);
@@ -117,7 +117,7 @@ impl<E: Engine> Cluster<E> {
     pub fn fire(&mut self, id: u64) {
         self.pass_early_election(id);
         let deadline = self.engine(id).deadline();
-        assert!(deadline < Time::MAX, "node {id} waits for nothing");
+        assert!(deadline < Time::MAX, "node {id} has no deadline");
         let member = self.member_mut(id);
         member.now = member.now.max(deadline);
         self.step(id, Event::Tick);

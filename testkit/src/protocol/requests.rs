@@ -93,7 +93,7 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the outcomes that member `id` has reported for a request, in order.
     pub fn outcomes(&self, id: u64, proposal: ProposalId) -> Vec<Outcome> {
-        let outcomes = self.member(id).proposals.iter().filter(|(named, _)| *named == proposal);
+        let outcomes = self.member(id).proposals.iter().filter(|(reported, _)| *reported == proposal);
         outcomes.map(|(_, outcome)| *outcome).collect()
     }
 
@@ -119,13 +119,13 @@ impl<E: Engine> Cluster<E> {
     /// Takes a snapshot at the applied index, and keeps the last `kept` entries that the snapshot covers.
     pub fn snapshot(&mut self, id: u64, kept: u64) {
         let applied = self.member(id).applied;
-        let outline = self.member(id).disk.view().outline();
-        let generation = outline.generation_at(applied).unwrap_or_default();
-        let entry = outline.memberships().iter().rev().find(|entry| entry.index <= applied);
-        let begun = outline.snapshot.as_ref().map(|mark| mark.membership.clone());
+        let summary = self.member(id).disk.view().outline();
+        let generation = summary.generation_at(applied).unwrap_or_default();
+        let entry = summary.memberships().iter().rev().find(|entry| entry.index <= applied);
+        let snapshot_membership = summary.snapshot.as_ref().map(|mark| mark.membership.clone());
         let membership = match entry {
-            Some(entry) => Membership::decode(&entry.body).expect("it is one"),
-            None => begun.unwrap_or_else(|| self.initial_members_of(id)),
+            Some(entry) => Membership::decode(&entry.body).expect("a membership entry decodes"),
+            None => snapshot_membership.unwrap_or_else(|| self.initial_members_of(id)),
         };
         let mark = SnapshotMark { index: applied, generation, membership };
         let keep_from = Index(applied.0.saturating_sub(kept)).next();

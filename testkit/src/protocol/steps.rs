@@ -58,13 +58,16 @@ impl<E: Engine> Cluster<E> {
         member.given_up = member.given_up.max(effects.forgotten_below());
         let settled = effects.aborted_below();
         if settled > Generation::ZERO {
-            assert!(!E::CAPABILITIES.holes, "what may be adopted later is never settled");
+            assert!(
+                !E::CAPABILITIES.holes,
+                "an engine with holes aborts no entry, because a later leader may adopt it"
+            );
             member.settled.push((settled, commit));
         }
         let restored = effects.restore.take();
         member.fatal = member.fatal.take().or(effects.fatal.take());
         effects.clear();
-        self.note_committed(id, commit_before, commit);
+        self.record_committed(id, commit_before, commit);
         if let Some(mark) = restored {
             let applied = mark.index;
             let member = self.member_mut(id);
@@ -74,7 +77,7 @@ impl<E: Engine> Cluster<E> {
         for send in sends {
             self.send(id, send);
         }
-        self.release(id);
+        self.send_after_sync(id);
         self.apply(id);
     }
 
@@ -85,8 +88,8 @@ impl<E: Engine> Cluster<E> {
                     assert!(*index <= commit, "a watermark covers committed entries only");
                 }
                 Op::TruncateFrom(from) => {
-                    assert!(!E::CAPABILITIES.holes, "only a log without holes has an end to cut off");
-                    assert!(*from > commit_before, "what is committed is never cut off");
+                    assert!(!E::CAPABILITIES.holes, "only a log without holes is truncated");
+                    assert!(*from > commit_before, "committed entries are never truncated");
                 }
                 Op::Put(entry) => {
                     let name = (entry.index, entry.generation);
@@ -106,7 +109,7 @@ impl<E: Engine> Cluster<E> {
         let (to, message) = (send.to.0, send.message);
         match (send.after, send.entries) {
             (After::Now, None) => {
-                assert_ne!(id, to, "an engine sends itself only what its log holds");
+                assert_ne!(id, to, "an engine sends itself only messages with entries");
                 self.packets.push(Packet { from: id, to, message, entries: Vec::new() });
             }
             (After::Now, Some(_)) if self.slow_readers.contains(&id) => {
@@ -123,17 +126,17 @@ impl<E: Engine> Cluster<E> {
                     self.step(id, Event::Sent(&[sent]));
                 }
             }
-            (After::Durable(seq), None) => self.member_mut(id).held.push((seq, send.to, message)),
-            (After::Durable(_), Some(_)) => panic!("entries always leave at once"),
+            (After::Durable(seq), None) => self.member_mut(id).waiting_for_sync.push((seq, send.to, message)),
+            (After::Durable(_), Some(_)) => panic!("a message with entries never waits for a sync"),
         }
     }
 
     /// Sends the messages that waited for a write that is now durable, if they are still true.
-    fn release(&mut self, id: u64) {
+    fn send_after_sync(&mut self, id: u64) {
         let member = self.members.get_mut(&id).expect("there is such a member");
         let (durable, engine) = (member.disk.durable_seq, member.engine.as_ref());
         let packets = &mut self.packets;
-        member.held.retain(|(seq, to, message)| {
+        member.waiting_for_sync.retain(|(seq, to, message)| {
             if *seq <= durable && engine.is_some_and(|engine| engine.still_true(message)) {
                 packets.push(Packet { from: id, to: to.0, message: message.clone(), entries: Vec::new() });
             }
@@ -142,7 +145,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Checks that newly committed entries agree with those of all other members: in value and, for logs without holes, in generation.
-    fn note_committed(&mut self, id: u64, before: Index, commit: Index) {
+    fn record_committed(&mut self, id: u64, before: Index, commit: Index) {
         let entries = self.members[&id].disk.view().entries();
         for (index, entry) in entries.range(before.next()..).take_while(|(index, _)| **index <= commit) {
             let known = self.committed.entry(*index).or_insert_with(|| entry.clone());
@@ -170,7 +173,7 @@ impl<E: Engine> Cluster<E> {
         }
         let Some(seq) = self.member_mut(id).disk.complete() else { return false };
         self.step(id, Event::Durable(seq));
-        self.release(id);
+        self.send_after_sync(id);
         self.apply(id);
         true
     }

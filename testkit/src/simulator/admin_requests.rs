@@ -47,20 +47,21 @@ impl<E: Engine> Simulation<E> {
     /// Sends an admin request to a node, unless the node is down or paused.
     pub(super) fn send_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
         let now = self.queue.now();
-        let of_leader = matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
+        let removes_leader = matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
         let member = &mut self.members[at];
-        let (local, of) = (member.local(now), (member.id, member.incarnation));
+        let (local, receiver) = (member.local(now), (member.id, member.incarnation));
         let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) else {
             return Ok(());
         };
-        let ticket = self.admin_requests.asked.len() as u64 + 1;
+        let ticket = self.admin_requests.records.len() as u64 + 1;
         let leaving = leaving(running.replica.engine().membership(), &admin_request);
         let generation = running.status.generation;
         running.replica.administer(local, admin_request.clone(), ticket);
-        let what = || format!("an operator asks node {}: {admin_request:?}", of.0);
-        self.journal.log(now, Kind::Request, of.0, what);
-        let asked = AdminRequestRecord { of, generation, admin_request, of_leader, leaving, end: None };
-        self.admin_requests.asked.insert(ticket, asked);
+        let what = || format!("an operator asks node {}: {admin_request:?}", receiver.0);
+        self.journal.log(now, Kind::Request, receiver.0, what);
+        let record =
+            AdminRequestRecord { receiver, generation, admin_request, removes_leader, leaving, end: None };
+        self.admin_requests.records.insert(ticket, record);
         self.advance_replica(at)
     }
 
@@ -96,26 +97,26 @@ impl<E: Engine> Simulation<E> {
     /// Records the outcome of an admin request.
     pub(super) fn admin_request_ended(&mut self, ticket: u64, result: Result<(), Error>) -> Checked {
         let now = self.queue.now();
-        let Some(asked) = self.admin_requests.asked.get_mut(&ticket) else { return Ok(()) };
-        let mark = match (&result, &asked.admin_request) {
+        let Some(record) = self.admin_requests.records.get_mut(&ticket) else { return Ok(()) };
+        let mark = match (&result, &record.admin_request) {
             (Err(error), _) if error.may_have_happened() => "admin requests of unknown outcome",
             (Err(_), _) => "admin requests refused",
             (Ok(()), AdminRequest::AddLearner { .. }) => "learners added",
             (Ok(()), AdminRequest::Promote { .. }) => "voters promoted",
-            (Ok(()), AdminRequest::Remove { .. }) if asked.of_leader => "leaders removed",
+            (Ok(()), AdminRequest::Remove { .. }) if record.removes_leader => "leaders removed",
             (Ok(()), AdminRequest::Remove { .. }) => "members removed",
             (Ok(()), AdminRequest::SetAddress { .. }) => "addresses changed",
             (Ok(()), AdminRequest::Readmit { .. }) => "disks replaced",
             (Ok(()), AdminRequest::Replace { .. }) => "memberships replaced",
             (Ok(()), AdminRequest::Transfer { .. }) => "leadership handed over",
         };
-        let what = || format!("an operator's admin request ends: {:?}: {result:?}", asked.admin_request);
-        self.journal.log(now, Kind::Answer, asked.of.0, what);
+        let what = || format!("an operator's admin request ends: {:?}: {result:?}", record.admin_request);
+        self.journal.log(now, Kind::Answer, record.receiver.0, what);
         if result.is_ok() {
-            self.checkers.done(asked)?;
+            self.checkers.admin_request_completed(record)?;
         }
-        let leaving = if result.is_ok() { std::mem::take(&mut asked.leaving) } else { Vec::new() };
-        asked.end = Some(result);
+        let leaving = if result.is_ok() { std::mem::take(&mut record.leaving) } else { Vec::new() };
+        record.end = Some(result);
         self.count(mark);
         self.schedule_retirements(ticket, leaving);
         Ok(())
@@ -132,7 +133,7 @@ fn leaving(members: &Membership, admin_request: &AdminRequest) -> Vec<NodeId> {
     members.members().filter(leaves).collect()
 }
 
-/// Number of spare nodes in runs with membership changes.
+/// Number of spare nodes, which wait to be added, in runs with membership changes.
 pub(super) const SPARES: u64 = 2;
 /// Timeout of a membership change.
 pub(super) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);

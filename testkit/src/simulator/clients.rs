@@ -38,7 +38,7 @@ impl<E: Engine> Simulation<E> {
         let padding = self.rngs.client.below(300) as usize;
         let gives_up = self.rngs.client.one_in(10).then(|| self.rngs.client.between(1_000, 500_000));
         let member = &mut self.members[at];
-        let (local, asked) = (member.local(now), (member.id, member.incarnation));
+        let (local, receiver) = (member.local(now), (member.id, member.incarnation));
         let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) else {
             return Ok(());
         };
@@ -49,9 +49,9 @@ impl<E: Engine> Simulation<E> {
             } else {
                 draw_level(&mut self.rngs.level, self.faults.read_level_one_in, &self.history)
             };
-            let op: OpId = self.history.begin(asked, now, kind);
+            let op: OpId = self.history.begin(receiver, now, kind);
             self.journal.record(|| {
-                Event::when(now, Kind::Request).on(asked.0).numbered(op).saying(describe_request(op, kind))
+                Event::when(now, Kind::Request).on(receiver.0).numbered(op).saying(describe_request(op, kind))
             });
             if let Operation::Read { level, .. } = kind {
                 running.replica.read_at(local, level, op);
@@ -64,7 +64,7 @@ impl<E: Engine> Simulation<E> {
             given_up = gives_up.map(|wait| (op, wait));
         }
         let what = if write { "writes" } else { "reads" };
-        self.journal.line(now, || format!("{count} {what} are asked of node {}", asked.0));
+        self.journal.line(now, || format!("{count} {what} are asked of node {}", receiver.0));
         if let Some((op, wait)) = given_up {
             self.schedule_at(now + Duration::from_micros(wait), SimEvent::GiveUp { op });
         }
@@ -85,8 +85,8 @@ impl<E: Engine> Simulation<E> {
         self.count(if error.may_have_happened() { "outcomes unknown" } else { "requests refused" });
         let now = self.queue.now();
         self.journal.line(now, || format!("request {op} ends: {error}"));
-        let asked = self.history.asked(op).unwrap_or_default();
-        self.journal.response(now, asked, op, || error.to_string());
+        let receiver = self.history.receiver_of(op).unwrap_or_default();
+        self.journal.response(now, receiver, op, || error.to_string());
         if let Some(workload) = &mut self.workload {
             workload.fail(now, op);
         } else if !self.is_recovering() && self.rngs.client.one_in(3) {

@@ -15,18 +15,18 @@ impl<E: Engine> Simulation<E> {
     /// Returns whether every initial member with an intact disk has recorded the disks of all other initial members. The bootstrap needs all
     /// initial members, so no disk may be lost earlier.
     pub(super) fn is_bootstrapped(&self) -> bool {
-        let knows_all =
+        let has_bootstrapped =
             |member: &super::Member<E>| has_disk_fault(member) || member.disk.outline().snapshot.is_some();
-        self.members.iter().filter(|member| member.is_initial()).all(knows_all)
+        self.members.iter().filter(|member| member.is_initial()).all(has_bootstrapped)
     }
 
     /// Returns whether the member may lose its disk without the cluster losing its majority of intact disks.
     fn may_lose(&self, at: usize) -> bool {
-        let hit = self.members.iter().filter(|member| has_disk_fault(member)).count();
+        let faulty_count = self.members.iter().filter(|member| has_disk_fault(member)).count();
         let member = &self.members[at];
         member.running.is_some()
             && !has_disk_fault(member)
-            && (hit + 1) * 2 < self.members.len()
+            && (faulty_count + 1) * 2 < self.members.len()
             && self.is_bootstrapped()
     }
 
@@ -73,9 +73,9 @@ impl<E: Engine> Simulation<E> {
         self.count(DiskFault::Wiped.name());
         let down = Duration::from_micros(rng.below(self.faults.down_max_ms * 1000 + 1000));
         self.process_ended(at, "crashes", "loses its disk; it has an empty one now", down);
-        let changes = E::CAPABILITIES.membership_change;
-        self.members[at].disk.is_substitute = changes && down.as_micros().is_multiple_of(2);
-        if changes && !self.members[at].disk.is_substitute {
+        let can_change_members = E::CAPABILITIES.membership_change;
+        self.members[at].disk.is_substitute = can_change_members && down.as_micros().is_multiple_of(2);
+        if can_change_members && !self.members[at].disk.is_substitute {
             let node = self.members[at].id;
             let wait = Duration::from_micros(rng.between(50_000, 2_000_000));
             self.queue.schedule_in(wait, SimEvent::Readmit { node });
@@ -92,10 +92,10 @@ impl<E: Engine> Simulation<E> {
         let members =
             self.members[at].engine().map(Engine::membership).filter(|_| self.members[at].id != node);
         let next = match (members, self.members[position(node)].store()) {
-            (Some(members), Some(own)) => next_step(members, node, own),
+            (Some(members), Some(new_store)) => next_step(members, node, new_store),
             _ => ReadmitStep::Wait,
         };
-        if let ReadmitStep::Nothing = next {
+        if let ReadmitStep::Done = next {
             self.count("wiped members added again");
             return Ok(());
         }
@@ -116,19 +116,19 @@ fn has_disk_fault<E: Engine>(member: &super::Member<E>) -> bool {
 enum ReadmitStep {
     Request(AdminRequest),
     Wait,
-    Nothing,
+    Done,
 }
 
-/// Returns the next step for `node`, whose disk now has the id `own`.
-fn next_step(members: &Membership, node: NodeId, own: StoreId) -> ReadmitStep {
+/// Returns the next step for `node`, whose disk now has the id `new_store`.
+fn next_step(members: &Membership, node: NodeId, new_store: StoreId) -> ReadmitStep {
     match members.store(node) {
-        Some(known) if known != own => ReadmitStep::Request(AdminRequest::Remove { node }),
+        Some(known) if known != new_store => ReadmitStep::Request(AdminRequest::Remove { node }),
         _ if !members.contains(node) => {
             ReadmitStep::Request(AdminRequest::AddLearner { node, address: String::new() })
         }
         None => ReadmitStep::Wait,
         Some(_) if members.learners().contains(&node) => ReadmitStep::Request(AdminRequest::Promote { node }),
-        Some(_) => ReadmitStep::Nothing,
+        Some(_) => ReadmitStep::Done,
     }
 }
 

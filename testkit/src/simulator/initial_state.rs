@@ -20,7 +20,7 @@ impl<E: Engine> Simulation<E> {
         }
         let state = Ledger::initial(rng.next());
         for member in self.members.iter_mut().filter(|member| member.is_initial()) {
-            member.given = state.clone();
+            member.initial_state = state.clone();
         }
         self.count("initial states given");
         if self.faults.crash_every_ms > 0 && rng.one_in(2) {

@@ -162,18 +162,47 @@ impl RandomStreams {
 #[derive(Debug)]
 enum SimEvent {
     Frame(Packet),
-    Reconnect { a: NodeId, b: NodeId },
-    Node { node: NodeId, incarnation: u64, what: NodeEvent },
-    ClientRequest { client: u64 },
-    SessionRequest { client: u64 },
-    SessionRetry { ticket: u64 },
-    Turn { is_closing: bool },
-    AdminRequest { transfer: bool },
-    Readmit { node: NodeId },
-    Retire { node: NodeId, ticket: u64 },
-    Retry { write: bool },
-    GiveUp { op: u64 },
-    Restart { node: NodeId },
+    Reconnect {
+        a: NodeId,
+        b: NodeId,
+    },
+    Node {
+        node: NodeId,
+        incarnation: u64,
+        what: NodeEvent,
+    },
+    ClientRequest {
+        client: u64,
+    },
+    SessionRequest {
+        client: u64,
+    },
+    SessionRetry {
+        ticket: u64,
+    },
+    /// A poll of the workload's clients.
+    Turn {
+        is_closing: bool,
+    },
+    AdminRequest {
+        transfer: bool,
+    },
+    Readmit {
+        node: NodeId,
+    },
+    Retire {
+        node: NodeId,
+        ticket: u64,
+    },
+    Retry {
+        write: bool,
+    },
+    GiveUp {
+        op: u64,
+    },
+    Restart {
+        node: NodeId,
+    },
     Heal,
     Fault(nemesis::Fault),
 }
@@ -205,7 +234,7 @@ impl<E: Engine> Simulation<E> {
         plan: &Plan,
         disks: &mut dyn FnMut(NodeId, u64) -> Disk,
         engine: &mut dyn FnMut(NodeId) -> E::Options,
-        watch: crate::checkers::Enabled,
+        enabled_checkers: crate::checkers::Enabled,
     ) -> Self {
         let random = Random::new(plan.seed);
         let mut setup = random.stream("setup", 0);
@@ -224,9 +253,17 @@ impl<E: Engine> Simulation<E> {
             }
             let disk = disks(*id, random.stream("medium", id.0).next());
             // A spare node starts with an empty membership, and waits to be added.
-            let given =
+            let membership =
                 if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
-            Member::new(*id, given, config, engine(*id), clock_error, disk, random.stream("member", id.0))
+            Member::new(
+                *id,
+                membership,
+                config,
+                engine(*id),
+                clock_error,
+                disk,
+                random.stream("member", id.0),
+            )
         });
         let mut network = Network::new(faults.network.link_model(), random.stream("network", 0));
         network.draw_slow_links(&ids, faults.network.slow_one_in);
@@ -237,7 +274,7 @@ impl<E: Engine> Simulation<E> {
             sessions: SessionRequests::default(),
             admin_requests: AdminRequests::default(),
             workload: None,
-            checkers: Checkers::new(initial_members.clone(), ids.len(), watch),
+            checkers: Checkers::new(initial_members.clone(), ids.len(), enabled_checkers),
             committed: Index::ZERO,
             rngs: RandomStreams::new(&random),
             journal: Journal::default(),
@@ -263,7 +300,7 @@ impl<E: Engine> Simulation<E> {
         simulation
     }
 
-    /// Returns all nodes, including spares.
+    /// Returns all nodes, including the spare nodes that wait to be added.
     pub fn members(&self) -> &[Member<E>] {
         &self.members
     }

@@ -105,21 +105,21 @@ impl<E: Engine> Simulation<E> {
                 let what =
                     || format!("network partition ({shape}); cut links: {}", partition::describe(&links));
                 self.journal.log(self.queue.now(), Kind::Partition, None, what);
-                let lasts = Duration::from_micros(rng.below(self.faults.partition_max_ms * 1000));
+                let duration = Duration::from_micros(rng.below(self.faults.partition_max_ms * 1000));
                 let flaps = rng.one_in(4);
-                let lasts = if flaps { lasts / 20 } else { lasts };
-                self.queue.schedule_in(lasts, SimEvent::Heal);
+                let duration = if flaps { duration / 20 } else { duration };
+                self.queue.schedule_in(duration, SimEvent::Heal);
                 if flaps {
-                    self.queue.schedule_in(lasts * 2, SimEvent::Fault(Fault::Flap));
+                    self.queue.schedule_in(duration * 2, SimEvent::Fault(Fault::Flap));
                 }
             }
             Fault::Pause => {
-                let lasts = Duration::from_micros(rng.below(self.faults.pause_max_ms * 1000));
-                self.members[chosen].paused_until = self.queue.now() + lasts;
+                let duration = Duration::from_micros(rng.below(self.faults.pause_max_ms * 1000));
+                self.members[chosen].paused_until = self.queue.now() + duration;
                 self.count("pauses");
                 let node = self.members[chosen].id;
                 self.journal.log(self.queue.now(), Kind::Pause, node, || {
-                    format!("node {node} is paused for {lasts:?}")
+                    format!("node {node} is paused for {duration:?}")
                 });
             }
             Fault::Break => {
@@ -144,12 +144,12 @@ impl<E: Engine> Simulation<E> {
     fn jump(&mut self, chosen: usize, rng: &mut crate::Random) {
         let wrong_max = (self.plan.nodes() as usize - 1) / 2;
         let at = chosen % wrong_max.max(1);
-        let far = (rng.below(self.faults.wall_jump_max_ms) >> rng.below(25)).cast_signed();
-        let by = if rng.one_in(2) { far } else { -far };
-        self.members[at].wall_offset_ms = by;
+        let jump_ms = (rng.below(self.faults.wall_jump_max_ms) >> rng.below(25)).cast_signed();
+        let offset_ms = if rng.one_in(2) { jump_ms } else { -jump_ms };
+        self.members[at].wall_offset_ms = offset_ms;
         self.count("wall clocks jumped");
         let node = self.members[at].id;
-        let what = || format!("the wall clock of node {node} jumps to {by} ms");
+        let what = || format!("the wall clock of node {node} jumps to {offset_ms} ms");
         self.journal.log(self.queue.now(), Kind::Fault, node, what);
     }
 
@@ -166,8 +166,8 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn process_ended(&mut self, at: usize, mark: &'static str, how: &str, down: Duration) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
         self.checkers.crashed(at);
-        self.history.lose((node, incarnation), self.queue.now());
-        self.admin_requests.lose((node, incarnation));
+        self.history.abandon_open((node, incarnation), self.queue.now());
+        self.admin_requests.abandon_open((node, incarnation));
         self.count(mark);
         self.journal.log(self.queue.now(), Kind::Stop, node, || format!("node {node} {how}"));
         self.queue.schedule_in(down, SimEvent::Restart { node });
@@ -197,7 +197,7 @@ impl<E: Engine> Simulation<E> {
         self.arrival(at, TransportEvent::Unreachable(unknown_peer))
     }
 
-    fn break_connection(&mut self, a: usize, b: usize, gone: Duration) -> Checked {
+    fn break_connection(&mut self, a: usize, b: usize, downtime: Duration) -> Checked {
         if a == b {
             return Ok(());
         }
@@ -206,7 +206,7 @@ impl<E: Engine> Simulation<E> {
         self.count("connections broken");
         let what = || format!("the connection of nodes {a_id} and {b_id} breaks");
         self.journal.log(self.queue.now(), Kind::Link, a_id, what);
-        self.queue.schedule_in(gone, SimEvent::Reconnect { a: a_id, b: b_id });
+        self.queue.schedule_in(downtime, SimEvent::Reconnect { a: a_id, b: b_id });
         self.arrival(a, TransportEvent::Unreachable(b_id))?;
         self.arrival(b, TransportEvent::Unreachable(a_id))
     }
@@ -269,7 +269,7 @@ impl<E: Engine> Simulation<E> {
             }
             (Err(StartFailure::Refused(error)), None) => {
                 return Err(Violation {
-                    property: "a node starts on what its disk holds",
+                    property: "a node can start from an undamaged disk",
                     what: error.to_string(),
                 });
             }

@@ -7,7 +7,9 @@ use node::{Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs
 
 use super::run::Checked;
 use super::{NodeEvent, SimEvent, Simulation, Violation, position};
-use crate::cluster::{IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, fingerprint, parts};
+use crate::cluster::{
+    IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, fingerprint, split_snapshot,
+};
 use crate::kernel::coverage::hit;
 use crate::recording::{Event, Kind};
 
@@ -66,11 +68,15 @@ impl<E: Engine> Simulation<E> {
                     let piece = bytes.slice(offset as usize..upto);
                     Chunk { mark: mark.clone(), total: bytes.len() as u64, offset, bytes: piece }
                 });
-                running.replica.chunk_read(local, to, chunk.ok_or_else(|| "there is a newer one".to_owned()));
+                running.replica.chunk_read(
+                    local,
+                    to,
+                    chunk.ok_or_else(|| "a newer snapshot has replaced it".to_owned()),
+                );
             }
             NodeEvent::WriteChunk(write) => return self.write_chunk(at, write),
             NodeEvent::SnapshotKept { mark, bytes } => {
-                if let Err(error) = member.disk.keep(mark.clone(), bytes) {
+                if let Err(error) = member.disk.store_snapshot(mark.clone(), bytes) {
                     self.disk_failed(at, &error);
                     return Ok(());
                 }
@@ -97,16 +103,16 @@ impl<E: Engine> Simulation<E> {
         let local = member.local(now);
         let Some(running) = &mut member.running else { return Ok(()) };
         let Chunk { mark, total, offset, bytes } = chunk;
-        let (known, mut held) = running.receiving.remove(&from).unwrap_or_default();
-        if known != mark {
-            held = Vec::new();
+        let (received_mark, mut received) = running.receiving.remove(&from).unwrap_or_default();
+        if received_mark != mark {
+            received = Vec::new();
         }
-        if held.len() as u64 == offset {
-            held.extend_from_slice(&bytes);
+        if received.len() as u64 == offset {
+            received.extend_from_slice(&bytes);
         }
-        let held_bytes = held.len() as u64;
-        if held_bytes >= total {
-            if let Err(error) = member.disk.keep(mark.clone(), held.into()) {
+        let received_bytes = received.len() as u64;
+        if received_bytes >= total {
+            if let Err(error) = member.disk.store_snapshot(mark.clone(), received.into()) {
                 self.disk_failed(at, &error);
                 return Ok(());
             }
@@ -119,8 +125,8 @@ impl<E: Engine> Simulation<E> {
             }
         } else {
             let index = mark.index;
-            running.receiving.insert(from, (mark, held));
-            running.replica.chunk_written(from, index, held_bytes);
+            running.receiving.insert(from, (mark, received));
+            running.replica.chunk_written(from, index, received_bytes);
         }
         self.advance_replica(at)
     }
@@ -170,8 +176,8 @@ impl<E: Engine> Simulation<E> {
                 let missing =
                     || Violation { property: "snapshots are kept", what: format!("{mark:?} is gone") };
                 let (mark, bytes) = snapshot.ok_or_else(missing)?;
-                let (mut own, _) = parts(&bytes, self.workload.is_some());
-                let restored = running.applier.restore(mark.clone(), &mut own);
+                let (mut node_part, _) = split_snapshot(&bytes, self.workload.is_some());
+                let restored = running.applier.restore(mark.clone(), &mut node_part);
                 if let Err(Failure(cause)) = restored {
                     return self.machine_failed(at, "snapshots restore", cause);
                 }
@@ -212,11 +218,11 @@ impl<E: Engine> Simulation<E> {
         let Some(running) = &mut self.members[at].running else { return };
         let (ledger, engine) = (running.applier.machine(), running.replica.engine());
         let node = running.replica.identity().node;
-        let alone = engine.membership().quorum_holds(|voter| voter == node);
+        let is_sole_quorum = engine.membership().quorum_holds(|voter| voter == node);
         let seen = ledger.applied.len() as u64;
         for &op in &ops {
             let value = ledger.latest.get(&(op % KEYS)).copied();
-            let mark = self.history.read_answered(op, now, seen, value, alone);
+            let mark = self.history.end_read(op, now, seen, value, is_sole_quorum);
             self.journal.response(now, node, op, || format!("read {value:?}, after {seen} commands"));
             hit(&mut self.report.counts, mark);
         }
@@ -308,10 +314,12 @@ impl<E: Engine> Simulation<E> {
         }
         if let Some((seq, batch)) = out.write.take() {
             let wait = self.disk_latency();
-            let held = self.members[at].disk.outline();
+            let summary = self.members[at].disk.outline();
             let overwrites = |op: &Op| match op {
-                Op::TruncateFrom(from) => *from <= held.last(),
-                Op::Put(entry) => held.generation_at(entry.index).is_some_and(|old| old != entry.generation),
+                Op::TruncateFrom(from) => *from <= summary.last(),
+                Op::Put(entry) => {
+                    summary.generation_at(entry.index).is_some_and(|old| old != entry.generation)
+                }
                 _ => false,
             };
             if batch.ops().iter().any(overwrites) {

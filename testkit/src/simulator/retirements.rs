@@ -22,10 +22,10 @@ impl<E: Engine> Simulation<E> {
     /// still needs the node.
     pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
         let at = position(node);
-        let wanted = self.admin_requests.may_add_again(node, ticket) || self.is_member_again(node);
+        let is_needed = self.admin_requests.may_add_again(node, ticket) || self.is_member_again(node);
         if self.is_recovering()
             || self.members[at].lost
-            || wanted
+            || is_needed
             || !self.is_bootstrapped()
             || !self.schedule.admit()
         {

@@ -117,8 +117,8 @@ impl Run {
             None => simulation.draw_initial_state(),
         }
         // Engines assert their invariants, so a panic counts as a violation.
-        let ran = catch_unwind(AssertUnwindSafe(|| simulation.run_phases()));
-        let ended = ran.unwrap_or_else(|panic| {
+        let caught_result = catch_unwind(AssertUnwindSafe(|| simulation.run_phases()));
+        let ended = caught_result.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             let what = text.unwrap_or_else(|| "a panic without a message".to_owned());
@@ -175,12 +175,12 @@ impl<E: Engine> Simulation<E> {
     fn step(&mut self) -> Checked {
         let Some((_, event)) = self.queue.pop() else {
             let what = "the queue is empty".to_owned();
-            return Err(Violation { property: "something always happens", what });
+            return Err(Violation { property: "the event queue is never empty", what });
         };
         self.report.steps += 1;
         if self.report.steps > self.plan.steps + RECOVERY_STEPS_MAX {
             let what = format!("{RECOVERY_STEPS_MAX} events since faults stopped");
-            return Err(Violation { property: "events do not multiply without end", what });
+            return Err(Violation { property: "the recovery phase has no livelock", what });
         }
         self.report.trace = mix(self.report.trace, self.queue.now().0);
         self.current_node = match &event {
@@ -268,11 +268,11 @@ impl<E: Engine> Simulation<E> {
             return false;
         }
         // A member that lost its disk does not count until the membership records its new disk.
-        let is_out = |member: &super::Member<E>| {
+        let is_excluded = |member: &super::Member<E>| {
             let known = membership.store(member.id);
             member.lost || member.wiped && known.is_some() && known != member.store()
         };
-        let takes_part = |member: &&super::Member<E>| !is_out(member) && membership.contains(member.id);
+        let takes_part = |member: &&super::Member<E>| !is_excluded(member) && membership.contains(member.id);
         let mut states = self.members.iter().filter(takes_part).map(|member| member.state_at(upto));
         let first = states.next().flatten();
         let answered =

@@ -92,7 +92,7 @@ impl<E: Engine> Simulation<E> {
                 self.count("sessions expired");
             }
             // Any other reply is valid only if the client no longer waits for it.
-            other => self.checkers.unanswered(ticket, request, &other)?,
+            other => self.checkers.unexpected_reply(ticket, request, &other)?,
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use node::ReadLevel;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, position};
-use crate::cluster::{History, OpId, OperationKind as Kind, parts};
+use crate::cluster::{History, OpId, OperationKind as Kind, split_snapshot};
 
 /// A state machine on each simulated node, with its clients and checkers. See [`Run::serving`](super::Run::serving).
 ///
@@ -122,7 +122,7 @@ impl<E: Engine> Simulation<E> {
         let requests = turn.requests;
         self.schedule_at(now + wait, SimEvent::Turn { is_closing });
         // A node may crash in its step, so each node gets all of its requests before any step.
-        let asked: BTreeSet<usize> = requests.iter().map(|(node, ..)| position(*node)).collect();
+        let receivers: BTreeSet<usize> = requests.iter().map(|(node, ..)| position(*node)).collect();
         for (node, op, request) in requests {
             self.journal.line(now, || format!("request {op} is asked of node {node}"));
             let member = &mut self.members[position(node)];
@@ -138,7 +138,7 @@ impl<E: Engine> Simulation<E> {
                 }
             }
         }
-        asked.into_iter().try_for_each(|at| self.advance_replica(at))
+        receivers.into_iter().try_for_each(|at| self.advance_replica(at))
     }
 
     /// Sets [`Turn::is_closing`] for all further polls.
@@ -188,16 +188,16 @@ impl<E: Engine> Simulation<E> {
     /// Takes a node's snapshot. With a workload, the layout is: the node's part, the workload's part, the length of the node's part.
     pub(super) fn snapshot(&mut self, at: usize) -> Result<(SnapshotMark, Bytes), Violation> {
         let running = self.members[at].running.as_ref().expect("only a node that runs takes a snapshot");
-        let (mark, own) =
+        let (mark, node_part) =
             running.snapshot().map_err(|what| Violation { property: "snapshots are taken", what })?;
-        let Some(workload) = &mut self.workload else { return Ok((mark, own)) };
-        let length = (own.len() as u64).to_le_bytes();
-        Ok((mark, [&own[..], &workload.snapshot(self.members[at].id), &length].concat().into()))
+        let Some(workload) = &mut self.workload else { return Ok((mark, node_part)) };
+        let length = (node_part.len() as u64).to_le_bytes();
+        Ok((mark, [&node_part[..], &workload.snapshot(self.members[at].id), &length].concat().into()))
     }
 
     pub(super) fn restore_workload(&mut self, at: usize, snapshot: &[u8]) {
         if let Some(workload) = &mut self.workload {
-            workload.restore(self.members[at].id, parts(snapshot, true).1);
+            workload.restore(self.members[at].id, split_snapshot(snapshot, true).1);
         }
     }
 

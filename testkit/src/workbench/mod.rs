@@ -147,7 +147,7 @@ fn hash_member<E: Engine>(member: &EngineMember<E>, hasher: &mut DefaultHasher) 
     (&member.engine, disk.durable().outline(), disk.view().outline(), member.applied).hash(hasher);
     disk.view().entries().values().for_each(|entry| hash_entry(entry, hasher));
     disk.writes_pending().hash(hasher);
-    for (seq, to, message) in &member.held {
+    for (seq, to, message) in &member.waiting_for_sync {
         (seq.0 - durable.min(seq.0), to, message).hash(hasher);
     }
     (member.snapshots_needed.iter().collect::<BTreeSet<_>>(), &member.fatal).hash(hasher);

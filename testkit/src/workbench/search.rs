@@ -53,10 +53,10 @@ pub fn search<E: Engine>(start: &Workbench<E>, search: &Search) -> Found {
                     return found;
                 }
                 found.checks += after.checks() - before;
-                after.forget_beyond(search.bounds.packets_max);
+                after.drop_oldest_packets(search.bounds.packets_max);
                 let to = after.fingerprint();
-                if let std::collections::hash_map::Entry::Vacant(place) = reached.entry(to) {
-                    place.insert(Some((from, choice)));
+                if let std::collections::hash_map::Entry::Vacant(slot) = reached.entry(to) {
+                    slot.insert(Some((from, choice)));
                     next.push((to, after));
                     found.states += 1;
                 }
@@ -91,7 +91,7 @@ fn message(panic: &(dyn std::any::Any + Send)) -> String {
 
 impl<E: Engine> Workbench<E> {
     /// Drops the oldest packets until at most `packets_max` are in flight.
-    fn forget_beyond(&mut self, packets_max: usize) {
+    fn drop_oldest_packets(&mut self, packets_max: usize) {
         let over = self.packets().len().saturating_sub(packets_max);
         self.cluster.packets.drain(..over);
     }

@@ -11,43 +11,43 @@ use crate::harness::ledger::{OnDisk, node_of, number};
 pub(crate) async fn node_after_short_downtime_catches_up_from_log<E: Engine>() {
     let mut cluster = OnDisk::start::<E>(NodeConfig::default()).await;
     cluster.node(1).propose(number(1)).await.unwrap();
-    let (leader, away) = cluster.leader_and_follower().await;
-    cluster.stop(away).await;
+    let (leader, stopped) = cluster.leader_and_follower().await;
+    cluster.stop(stopped).await;
     for count in 2..=300 {
         cluster.node(leader).propose((count, vec![7; 5000])).await.unwrap();
     }
-    cluster.restart::<E>(away).await;
-    assert_eq!(cluster.node(away).read(|ledger| ledger.0.len()).await, Ok(300));
-    assert_eq!(cluster.node(away).status().snapshot.0, 0, "a short absence needs no snapshot");
+    cluster.restart::<E>(stopped).await;
+    assert_eq!(cluster.node(stopped).read(|ledger| ledger.0.len()).await, Ok(300));
+    assert_eq!(cluster.node(stopped).status().snapshot.0, 0, "a short absence needs no snapshot");
 }
 
 /// Returns a configuration that takes a snapshot every 50 entries and retains 1,000 bytes of log.
-fn eager() -> NodeConfig {
+fn frequent_snapshots() -> NodeConfig {
     NodeConfig::default().snapshot_every_entries(50).keep_bytes(1000)
 }
 
 pub(crate) async fn node_after_long_downtime_gets_snapshot<E: Engine>() {
-    let mut cluster = OnDisk::start::<E>(eager()).await;
+    let mut cluster = OnDisk::start::<E>(frequent_snapshots()).await;
     cluster.node(1).propose(number(0)).await.unwrap();
-    let (leader, away) = cluster.leader_and_follower().await;
-    cluster.stop(away).await;
+    let (leader, stopped) = cluster.leader_and_follower().await;
+    cluster.stop(stopped).await;
     for count in 1..=400 {
         cluster.node(leader).propose((count, vec![7; 3000])).await.unwrap();
     }
     let covered = |id| cluster.node(id).status().snapshot.0;
-    tests::wait_while(|| (1..=3).filter(|id| *id != away).any(|id| covered(id) < 300)).await;
-    cluster.restart::<E>(away).await;
-    assert_eq!(cluster.node(away).read(|ledger| ledger.0.len()).await, Ok(401));
-    tests::wait_while(|| cluster.node(away).status().snapshot.0 < 300).await; // the status lags briefly
-    cluster.node(away).propose(number(401)).await.unwrap();
+    tests::wait_while(|| (1..=3).filter(|id| *id != stopped).any(|id| covered(id) < 300)).await;
+    cluster.restart::<E>(stopped).await;
+    assert_eq!(cluster.node(stopped).read(|ledger| ledger.0.len()).await, Ok(401));
+    tests::wait_while(|| cluster.node(stopped).status().snapshot.0 < 300).await; // the status lags briefly
+    cluster.node(stopped).propose(number(401)).await.unwrap();
     // The received snapshot survives a restart.
     cluster.restart_all::<E>().await;
     let all: Vec<u64> = (0..=401).collect();
-    assert_eq!(cluster.node(away).read(|ledger| ledger.0.clone()).await, Ok(all));
+    assert_eq!(cluster.node(stopped).read(|ledger| ledger.0.clone()).await, Ok(all));
 }
 
 pub(crate) async fn log_is_compacted_after_snapshots<E: Engine>() {
-    let mut cluster = OnDisk::start::<E>(eager()).await;
+    let mut cluster = OnDisk::start::<E>(frequent_snapshots()).await;
     for count in 0..400 {
         cluster.node(1).propose((count, vec![7; 1000])).await.unwrap();
     }
@@ -71,7 +71,7 @@ pub(crate) async fn snapshot_on_request_is_taken_on_that_node_only<E: Engine>() 
     let node = cluster.node(2).clone();
     node.read(|_| ()).await.unwrap();
     let upto = node.take_snapshot().await.unwrap();
-    assert!(upto >= written, "it ends at {upto}, before {written}");
+    assert!(upto >= written, "the snapshot ends at {upto}, before {written}");
     cluster.node(3).propose(number(21)).await.unwrap();
     node.read(|_| ()).await.unwrap();
     let newest = node.take_snapshot().await.unwrap();
@@ -83,7 +83,7 @@ pub(crate) async fn snapshot_on_request_is_taken_on_that_node_only<E: Engine>() 
         let mut log = FileLog::open(cluster.dir.path().join(id.to_string())).unwrap();
         log.attach(&identity::<E>(id)).unwrap().outline.snapshot.unwrap_or_default().index
     };
-    assert_eq!([1, 2, 3].map(snapshot), [Index::ZERO, newest, Index::ZERO], "its own, and nobody else's");
+    assert_eq!([1, 2, 3].map(snapshot), [Index::ZERO, newest, Index::ZERO], "only node 2 has a snapshot");
     cluster.restart_all::<E>().await;
     let all: Vec<u64> = (0..=21).collect();
     assert_eq!(cluster.node(2).read(|ledger| ledger.0.clone()).await, Ok(all));

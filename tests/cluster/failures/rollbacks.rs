@@ -38,17 +38,17 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
         let node = host.group(7, IDS, Sum(0)).start().unwrap();
         (host, node)
     };
-    let [first, second, third] = IDS.map(|id| start(id, &id.to_string()));
-    count_to(&third.1, 1).await;
-    third.0.shutdown().await;
+    let [(host_1, node_1), (host_2, _node_2), (host_3, node_3)] = IDS.map(|id| start(id, &id.to_string()));
+    count_to(&node_3, 1).await;
+    host_3.shutdown().await;
     copy(&directory.path().join("3"), &directory.path().join("image"));
 
-    let third = start(3, "3");
-    second.0.shutdown().await;
-    count_to(&first.1, 5).await;
+    let (host_3, _node_3) = start(3, "3");
+    host_2.shutdown().await;
+    count_to(&node_1, 5).await;
     // Node 1 must remember the durable state of node 3 even while its replica is quiescent.
-    wait_while(|| E::CAPABILITIES.leader && first.0.resting(7).is_none()).await;
-    third.0.shutdown().await;
+    wait_while(|| E::CAPABILITIES.leader && host_1.resting(7).is_none()).await;
+    host_3.shutdown().await;
 
     let (_host, rolled_back) = start(3, "image");
     wait_while(|| rolled_back.status().stopped.is_none()).await;
@@ -57,5 +57,5 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
         cause.contains("the disk of node 3 was rolled back") && cause.contains("node 1 has seen"),
         "{cause}"
     );
-    assert_eq!(first.1.status().stopped, None);
+    assert_eq!(node_1.status().stopped, None);
 }

@@ -39,11 +39,11 @@ fn faulty_node<E: Engine>(
 ) -> Node<Ledger> {
     Node::builder("ledger", id, members.to_vec(), Ledger::default())
         .config(config)
-        .storage(Faulty(log, switch.clone()))
-        .transport(Faulty(network.transport(id), switch.clone()))
-        .clock(Faulty(SystemClock::new(), switch.clone()))
+        .storage(Faulty::new(log, switch.clone()))
+        .transport(Faulty::new(network.transport(id), switch.clone()))
+        .clock(Faulty::new(SystemClock::new(), switch.clone()))
         .engine::<Faulty<E>>()
-        .engine_options(Faulty(E::Options::default(), switch.clone()))
+        .engine_options(Faulty::new(E::Options::default(), switch.clone()))
         .start()
         .unwrap()
 }
@@ -72,14 +72,14 @@ pub(crate) async fn wait_until_stopped(node: &Node<Ledger>) -> Status {
     ended.expect("the node reports that it has stopped").unwrap().clone()
 }
 
-fn assert_stopped_with(status: &Status, words: &str) {
+fn assert_stopped_with(status: &Status, fragment: &str) {
     let stopped = status.stopped.as_deref().unwrap_or_default();
-    assert!(stopped.contains(words), "{words}? {stopped}");
+    assert!(stopped.contains(fragment), "{fragment}? {stopped}");
     assert_ne!(status.role, quorate::runtime::Role::Leader, "a stopped node is not a leader");
 }
 
 pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
-    let of_the_log = [FaultPoint::LogWrite, FaultPoint::LogDurable];
+    let log_points = [FaultPoint::LogWrite, FaultPoint::LogDurable];
     let others = [
         FaultPoint::Send,
         FaultPoint::TransportEvent,
@@ -87,20 +87,20 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
         FaultPoint::Timer,
         FaultPoint::Engine,
     ];
-    join_all(of_the_log.into_iter().chain(others).map(async |part| {
+    join_all(log_points.into_iter().chain(others).map(async |point| {
         let (network, switches) = (LocalNetwork::new(), [(); 3].map(|()| FaultSwitch::default()));
         let nodes = three_faulty_nodes::<E>(&network, &switches, &NodeConfig::default());
         let first = leader(&nodes).await;
-        switches[first.id().0 as usize - 1].arm(part);
+        switches[first.id().0 as usize - 1].arm(point);
         let (write, read) = (first.propose(number(1)), first.read(|_| ()));
-        assert_stopped_with(&wait_until_stopped(&first).await, &format!("{part:?} on purpose"));
+        assert_stopped_with(&wait_until_stopped(&first).await, &format!("{point:?} on purpose"));
         let _ = timeout(TIMEOUT, write).await.expect("the write is answered");
         if let Err(error) = timeout(TIMEOUT, read).await.expect("the read is answered") {
             assert!(error.to_string().contains("on purpose"), "{error}");
         }
         let late = first.propose(number(2)).await.unwrap_err();
         assert!(late.to_string().contains("on purpose"), "{late}");
-        timeout(TIMEOUT, first.shutdown()).await.expect("it can be shut down");
+        timeout(TIMEOUT, first.shutdown()).await.expect("the failed node shuts down");
         // The other nodes keep serving.
         let other = nodes.iter().find(|node| node.id() != first.id()).unwrap();
         while other.propose(number(3)).await.is_err() {}
@@ -126,7 +126,7 @@ pub(crate) async fn supervised_task_panic_stops_node_with_cause<E: Engine>() {
 }
 
 /// Returns true if this process has a thread called `name`. Always false without `/proc`.
-fn runs(name: &str) -> bool {
+fn has_thread(name: &str) -> bool {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let mut names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
     names.any(|running| running.trim() == name)
@@ -136,7 +136,7 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     // The thread is named after the node ID, so the ID must differ from those of concurrent tests.
     let id = 7000 + E::NAME.0.len() as u64;
-    for part in [FaultPoint::LogWrite, FaultPoint::Timer] {
+    for point in [FaultPoint::LogWrite, FaultPoint::Timer] {
         let switch = FaultSwitch::default();
         let node = faulty_node::<E>(
             id,
@@ -147,11 +147,11 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
             NodeConfig::default(),
         );
         node.propose(number(1)).await.unwrap();
-        switch.arm(part);
+        switch.arm(point);
         drop(node.propose(number(2)));
         wait_until_stopped(&node).await;
         timeout(TIMEOUT, node.shutdown()).await.unwrap();
-        tests::wait_while(|| runs(&format!("apply-{id}"))).await;
+        tests::wait_while(|| has_thread(&format!("apply-{id}"))).await;
     }
     drop(log(dir.path()));
 }
@@ -185,14 +185,14 @@ pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>
             let _ = runtime.block_on(async { timeout(Duration::from_millis(3), &mut snapshot).await });
             let read = node.read(|_| ());
             drop(runtime);
-            let free = FileLog::open_with_config(&path, short_segments()).map(drop);
+            let reopened = FileLog::open_with_config(&path, short_segments()).map(drop);
             let other = current_thread();
             let errors = other.block_on(async { [snapshot.await.err(), read.await.err()] });
-            let _ = answer.send((node.status(), free, errors));
+            let _ = answer.send((node.status(), reopened, errors));
         });
-        let (status, free, errors) = answered.recv_timeout(TIMEOUT).expect("the runtime can be dropped");
+        let (status, reopened, errors) = answered.recv_timeout(TIMEOUT).expect("the runtime can be dropped");
         assert_stopped_with(&status, "its runtime is gone");
-        assert!(free.is_ok(), "{free:?}");
+        assert!(reopened.is_ok(), "{reopened:?}");
         for error in errors.into_iter().flatten() {
             assert!(matches!(error, Error::Stopped { .. }), "{error:?}");
         }
@@ -205,7 +205,7 @@ fn current_thread() -> Runtime {
 
 /// Wraps `log` so that each snapshot operation awaits a timer of the runtime.
 fn on_runtime<L>(log: L) -> Faulty<L> {
-    Faulty(log, FaultSwitch::on_runtime())
+    Faulty::new(log, FaultSwitch::on_runtime())
 }
 
 /// The snapshot storage needs the runtime's only thread, so a node that blocked that thread on the storage would deadlock.
@@ -278,15 +278,15 @@ impl LaggingCluster {
 }
 
 pub(crate) async fn snapshot_transfer_panic_stops_node_with_cause<E: Engine>() {
-    for (part, members) in [(FaultPoint::SnapshotSent, 0..2), (FaultPoint::SnapshotReceived, 2..3)] {
+    for (point, members) in [(FaultPoint::SnapshotSent, 0..2), (FaultPoint::SnapshotReceived, 2..3)] {
         let LaggingCluster { network, switches, nodes } =
             LaggingCluster::start::<E>(Default::default(), ApplyOn::Thread).await;
-        switches.iter().for_each(|switch| switch.arm(part));
+        switches.iter().for_each(|switch| switch.arm(point));
         network.heal();
         // Node 1 or node 2 may be the sender.
         let ends = nodes[members].iter().map(|node| Box::pin(wait_until_stopped(node)));
         let (status, ..) = select_all(ends).await;
-        assert_stopped_with(&status, &format!("its snapshot storage panicked: {part:?} on purpose"));
+        assert_stopped_with(&status, &format!("its snapshot storage panicked: {point:?} on purpose"));
     }
 }
 
@@ -299,17 +299,17 @@ pub(crate) async fn snapshot_install_on_single_thread_does_not_deadlock<E: Engin
             let LaggingCluster { network, nodes, .. } =
                 LaggingCluster::start::<E>(switches, ApplyOn::Inline).await;
             network.heal();
-            let holds = loop {
+            let count = loop {
                 match nodes[2].read(|ledger| ledger.0.len()).await {
-                    Ok(holds) if holds > MANY => break holds,
+                    Ok(count) if count > MANY => break count,
                     _ => tokio::time::sleep(Duration::from_millis(5)).await,
                 }
             };
-            let _ = done.send((holds, nodes[2].status().snapshot));
+            let _ = done.send((count, nodes[2].status().snapshot));
         });
     });
-    let (holds, snapshot) = is_done.recv_timeout(TIMEOUT).expect("the node installs the snapshot");
-    assert!(holds > MANY && snapshot > Index(0), "{holds} numbers, and a snapshot of entry {snapshot}");
+    let (count, snapshot) = is_done.recv_timeout(TIMEOUT).expect("the node installs the snapshot");
+    assert!(count > MANY && snapshot > Index(0), "{count} numbers, and a snapshot of entry {snapshot}");
 }
 
 /// A peer becomes unreachable during a snapshot transfer, and does not return.

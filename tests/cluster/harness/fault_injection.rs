@@ -46,7 +46,7 @@ pub(crate) enum FaultPoint {
 /// The fault state that a test shares with the [`Faulty`] components of 1 node.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct FaultSwitch {
-    part: Arc<AtomicU8>,
+    point: Arc<AtomicU8>,
     /// True if each snapshot operation awaits a timer of the runtime.
     needs_runtime: bool,
     /// The number of snapshots that are open for reading.
@@ -58,8 +58,8 @@ pub(crate) struct FaultSwitch {
 }
 
 impl FaultSwitch {
-    pub(crate) fn arm(&self, part: FaultPoint) {
-        self.part.store(part as u8, Ordering::SeqCst);
+    pub(crate) fn arm(&self, point: FaultPoint) {
+        self.point.store(point as u8, Ordering::SeqCst);
     }
 
     /// Returns a switch that makes each snapshot operation await a timer of the runtime.
@@ -67,12 +67,12 @@ impl FaultSwitch {
         Self { needs_runtime: true, ..Self::default() }
     }
 
-    fn is_armed(&self, part: FaultPoint) -> bool {
-        self.part.load(Ordering::SeqCst) == part as u8
+    fn is_armed(&self, point: FaultPoint) -> bool {
+        self.point.load(Ordering::SeqCst) == point as u8
     }
 
-    fn panic_if_armed(&self, part: FaultPoint) {
-        assert!(!self.is_armed(part), "{part:?} on purpose");
+    fn panic_if_armed(&self, point: FaultPoint) {
+        assert!(!self.is_armed(point), "{point:?} on purpose");
     }
 
     async fn before_snapshot_operation(&self) {
@@ -85,143 +85,157 @@ impl FaultSwitch {
 
 /// A log, transport, clock or engine that is controlled by a [`FaultSwitch`].
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Faulty<T>(pub(crate) T, pub(crate) FaultSwitch);
+pub(crate) struct Faulty<T> {
+    inner: T,
+    pub(crate) switch: FaultSwitch,
+}
+
+impl<T> Faulty<T> {
+    pub(crate) const fn new(inner: T, switch: FaultSwitch) -> Self {
+        Self { inner, switch }
+    }
+}
 
 impl<L: LogStorage> LogStorage for Faulty<L> {
     type Reader = L::Reader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        self.0.attach(identity)
+        self.inner.attach(identity)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.1.panic_if_armed(FaultPoint::LogWrite);
-        self.0.submit(seq, batch)
+        self.switch.panic_if_armed(FaultPoint::LogWrite);
+        self.inner.submit(seq, batch)
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        self.1.panic_if_armed(FaultPoint::LogDurable);
-        self.0.poll_durable(cx)
+        self.switch.panic_if_armed(FaultPoint::LogDurable);
+        self.inner.poll_durable(cx)
     }
 
     fn room(&self) -> DiskSpace {
-        self.0.room()
+        self.inner.room()
     }
 
     fn reader(&self) -> L::Reader {
-        self.0.reader()
+        self.inner.reader()
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        Box::new(Faulty(self.0.snapshots(), self.1.clone()))
+        Box::new(Faulty::new(self.inner.snapshots(), self.switch.clone()))
     }
 }
 
 #[async_trait::async_trait]
 impl SnapshotStorage for Faulty<Box<dyn SnapshotStorage>> {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.1.before_snapshot_operation().await;
-        Ok(Box::new(Faulty(self.0.begin(mark).await?, self.1.clone())))
+        self.switch.before_snapshot_operation().await;
+        Ok(Box::new(Faulty::new(self.inner.begin(mark).await?, self.switch.clone())))
     }
 
-    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        self.1.panic_if_armed(FaultPoint::SnapshotReceived);
-        self.1.before_snapshot_operation().await;
-        Ok(Box::new(Faulty(self.0.receive(delivery).await?, self.1.clone())))
+    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        self.switch.panic_if_armed(FaultPoint::SnapshotReceived);
+        self.switch.before_snapshot_operation().await;
+        Ok(Box::new(Faulty::new(self.inner.receive(incoming).await?, self.switch.clone())))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        self.1.before_snapshot_operation().await;
-        let found = self.0.latest().await?;
-        self.1.open.fetch_add(usize::from(found.is_some()), Ordering::SeqCst);
-        Ok(found.map(|found| Box::new(Open(found, self.1.clone())) as Box<dyn SnapshotReader>))
+        self.switch.before_snapshot_operation().await;
+        let found = self.inner.latest().await?;
+        self.switch.open.fetch_add(usize::from(found.is_some()), Ordering::SeqCst);
+        Ok(found.map(|found| {
+            Box::new(CountedReader { inner: found, switch: self.switch.clone() }) as Box<dyn SnapshotReader>
+        }))
     }
 }
 
 #[async_trait::async_trait]
 impl SnapshotWriter for Faulty<Box<dyn SnapshotWriter>> {
     fn len(&self) -> u64 {
-        self.0.len()
+        self.inner.len()
     }
 
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
-        self.1.before_snapshot_operation().await;
-        self.0.append(chunk).await
+        self.switch.before_snapshot_operation().await;
+        self.inner.append(chunk).await
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        self.1.before_snapshot_operation().await;
-        self.0.finish().await
+        self.switch.before_snapshot_operation().await;
+        self.inner.finish().await
     }
 }
 
-struct Open(Box<dyn SnapshotReader>, FaultSwitch);
+struct CountedReader {
+    inner: Box<dyn SnapshotReader>,
+    switch: FaultSwitch,
+}
 
-impl Drop for Open {
+impl Drop for CountedReader {
     fn drop(&mut self) {
-        self.1.open.fetch_sub(1, Ordering::SeqCst);
+        self.switch.open.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 #[async_trait::async_trait]
-impl SnapshotReader for Open {
+impl SnapshotReader for CountedReader {
     fn mark(&self) -> &SnapshotMark {
-        self.0.mark()
+        self.inner.mark()
     }
 
     fn len(&self) -> u64 {
-        self.0.len()
+        self.inner.len()
     }
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
-        self.1.panic_if_armed(FaultPoint::SnapshotSent);
-        self.1.before_snapshot_operation().await;
-        self.0.read_at(offset, bytes_max).await
+        self.switch.panic_if_armed(FaultPoint::SnapshotSent);
+        self.switch.before_snapshot_operation().await;
+        self.inner.read_at(offset, bytes_max).await
     }
 }
 
 impl<T: Transport> Transport for Faulty<T> {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
-        self.0.attach(identity)
+        self.inner.attach(identity)
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        self.1.panic_if_armed(FaultPoint::Send);
-        let goes_nowhere = lane == Lane::Bulk && self.1.is_armed(FaultPoint::Bulk);
-        if goes_nowhere { Ok(()) } else { self.0.send(to, lane, frame) }
+        self.switch.panic_if_armed(FaultPoint::Send);
+        let is_dropped = lane == Lane::Bulk && self.switch.is_armed(FaultPoint::Bulk);
+        if is_dropped { Ok(()) } else { self.inner.send(to, lane, frame) }
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        self.1.panic_if_armed(FaultPoint::TransportEvent);
-        match self.1.lost.swap(0, Ordering::SeqCst) {
-            0 => self.0.poll_arrival(cx),
+        self.switch.panic_if_armed(FaultPoint::TransportEvent);
+        match self.switch.lost.swap(0, Ordering::SeqCst) {
+            0 => self.inner.poll_arrival(cx),
             lost => Poll::Ready(TransportEvent::Unreachable(NodeId(lost))),
         }
     }
 
     fn frame_bytes_max(&self) -> usize {
-        self.0.frame_bytes_max()
+        self.inner.frame_bytes_max()
     }
 }
 
 impl Clock for Faulty<SystemClock> {
     fn now(&self) -> Time {
-        self.1.panic_if_armed(FaultPoint::Clock);
-        self.1.stopped_at.get().copied().unwrap_or_else(|| self.0.now())
+        self.switch.panic_if_armed(FaultPoint::Clock);
+        self.switch.stopped_at.get().copied().unwrap_or_else(|| self.inner.now())
     }
 
     fn wall(&self) -> LogTime {
-        self.0.wall()
+        self.inner.wall()
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(Faulty(self.0.timer(), self.1.clone()))
+        Box::new(Faulty::new(self.inner.timer(), self.switch.clone()))
     }
 }
 
 impl Timer for Faulty<Box<dyn Timer>> {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        let Self(timer, switch) = self;
+        let Self { inner: timer, switch } = self;
         switch.panic_if_armed(FaultPoint::Timer);
         if switch.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
     }
@@ -229,7 +243,7 @@ impl Timer for Faulty<Box<dyn Timer>> {
 
 impl<E: Hash> Hash for Faulty<E> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.hash(state);
+        self.inner.hash(state);
     }
 }
 
@@ -239,57 +253,61 @@ impl<E: Engine> Engine for Faulty<E> {
     type Message = E::Message;
     type Options = Faulty<E::Options>;
 
-    fn recover(setup: Setup<Self::Options>, outline: &LogSummary) -> Result<Self, StartError> {
-        let Setup { node, founders, now, seed, timing, flow, options: Faulty(options, switch) } = setup;
-        Ok(Self(E::recover(Setup { node, founders, now, seed, timing, flow, options }, outline)?, switch))
+    fn recover(setup: Setup<Self::Options>, summary: &LogSummary) -> Result<Self, StartError> {
+        let Setup { node, founders, now, seed, timing, flow, options: Faulty { inner: options, switch } } =
+            setup;
+        Ok(Self::new(
+            E::recover(Setup { node, founders, now, seed, timing, flow, options }, summary)?,
+            switch,
+        ))
     }
 
     fn step(&mut self, now: Time, event: Event<'_, E::Message>, effects: &mut Effects<E::Message>) {
-        self.1.panic_if_armed(FaultPoint::Engine);
-        self.0.step(now, event, effects);
+        self.switch.panic_if_armed(FaultPoint::Engine);
+        self.inner.step(now, event, effects);
     }
 
     fn deadline(&self) -> Time {
-        self.0.deadline()
+        self.inner.deadline()
     }
 
     fn still_true(&self, message: &E::Message) -> bool {
-        self.0.still_true(message)
+        self.inner.still_true(message)
     }
 
     fn takes_proposals(&self) -> bool {
-        self.0.takes_proposals()
+        self.inner.takes_proposals()
     }
 
     fn has_news(&self) -> bool {
-        self.0.has_news()
+        self.inner.has_news()
     }
 
     fn standing(&self) -> EngineStatus {
-        self.0.standing()
+        self.inner.standing()
     }
 
     fn membership(&self) -> &Membership {
-        self.0.membership()
+        self.inner.membership()
     }
 
     fn progress(&self, out: &mut Vec<PeerProgress>) {
-        self.0.progress(out);
+        self.inner.progress(out);
     }
 
     fn hears(&self, member: NodeId) -> Option<bool> {
-        self.0.hears(member)
+        self.inner.hears(member)
     }
 
     fn check(&self) -> u64 {
-        self.0.check()
+        self.inner.check()
     }
 
     fn check_step(before: &Self, after: &Self) -> u64 {
-        E::check_step(&before.0, &after.0)
+        E::check_step(&before.inner, &after.inner)
     }
 
     fn check_cluster(members: &[&Self]) -> u64 {
-        E::check_cluster(&members.iter().map(|member| &member.0).collect::<Vec<_>>())
+        E::check_cluster(&members.iter().map(|member| &member.inner).collect::<Vec<_>>())
     }
 }

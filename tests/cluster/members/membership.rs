@@ -134,7 +134,7 @@ async fn assert_contains_once(node: &Node<Ledger>, acknowledged: &[u64]) {
     for number in acknowledged {
         assert_eq!(counts.get(number), Some(&1), "{number}");
     }
-    assert!(counts.values().all(|count| *count == 1), "and nothing is there twice");
+    assert!(counts.values().all(|count| *count == 1), "no number is applied twice");
 }
 
 pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>() {
@@ -142,8 +142,8 @@ pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>
     (2..=5).for_each(|id| members.join::<E>(id));
     let load = Load::on(vec![members.node(1)]);
     load.wait_for_progress().await;
-    for (asked, ids) in [(1, &[1, 2, 3][..]), (3, &[1, 2, 3, 4, 5]), (5, &[1, 3, 5]), (3, &[1])] {
-        members.node(asked).change_membership(voters(ids.to_vec())).await.unwrap();
+    for (receiver, ids) in [(1, &[1, 2, 3][..]), (3, &[1, 2, 3, 4, 5]), (5, &[1, 3, 5]), (3, &[1])] {
+        members.node(receiver).change_membership(voters(ids.to_vec())).await.unwrap();
         let now = members.node(1).members().await.unwrap();
         assert_eq!(now.voters(), voters(ids.to_vec()).voters());
         load.wait_for_progress().await;
@@ -159,11 +159,11 @@ pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>()
     load.wait_for_progress().await;
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         members.join::<E>(new);
-        let asked = members.node(new - 1);
-        asked.add_learner(new, "").await.unwrap();
-        asked.promote(new).await.unwrap();
+        let receiver = members.node(new - 1);
+        receiver.add_learner(new, "").await.unwrap();
+        receiver.promote(new).await.unwrap();
         load.move_to((old + 1..=new).map(|id| members.node(id)).collect());
-        asked.remove(old).await.unwrap();
+        receiver.remove(old).await.unwrap();
         load.wait_for_progress().await;
         members.stop(old).await;
         load.wait_for_progress().await;
@@ -177,28 +177,28 @@ pub(crate) async fn replacing_all_members_under_load_loses_no_write<E: Engine>()
 pub(crate) async fn removed_node_causes_no_election<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
     let removed = leader % 3 + 1;
-    let stays = members.node(leader);
-    stays.propose(number(1)).await.unwrap();
+    let remaining = members.node(leader);
+    remaining.propose(number(1)).await.unwrap();
     members.node(removed).remove(removed).await.unwrap();
     let mut status = members.node(removed).watch();
-    let silent = |status: &Status| status.role == Role::Learner && status.membership.voters().len() == 2;
-    status.wait_for(silent).await.unwrap();
-    let generation = stays.status().generation;
+    let is_removed = |status: &Status| status.role == Role::Learner && status.membership.voters().len() == 2;
+    status.wait_for(is_removed).await.unwrap();
+    let generation = remaining.status().generation;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(stays.status().generation, generation, "there was no election");
-    stays.propose(number(2)).await.unwrap();
+    assert_eq!(remaining.status().generation, generation, "there was no election");
+    remaining.propose(number(2)).await.unwrap();
 }
 
 pub(crate) async fn removed_leader_transfers_leadership<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
-    let stays: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
-    members.node(stays[0]).propose(number(1)).await.unwrap();
+    let remaining: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
+    members.node(remaining[0]).propose(number(1)).await.unwrap();
     members.node(leader).remove(leader).await.unwrap();
-    members.node(stays[0]).propose(number(2)).await.unwrap();
-    let next = members.node(stays[0]).wait_for_leader().await.unwrap().0;
-    assert!(stays.contains(&next), "{next}");
-    let now = members.node(stays[1]).members().await.unwrap();
-    assert_eq!(now.voters(), voters(stays).voters());
+    members.node(remaining[0]).propose(number(2)).await.unwrap();
+    let next = members.node(remaining[0]).wait_for_leader().await.unwrap().0;
+    assert!(remaining.contains(&next), "{next}");
+    let now = members.node(remaining[1]).members().await.unwrap();
+    assert_eq!(now.voters(), voters(remaining).voters());
 }
 
 pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
@@ -207,9 +207,9 @@ pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
     node.propose(number(1)).await.unwrap();
     assert!(refusal(node.promote(9).await).contains("no member"));
     assert!(refusal(node.remove(9).await).contains("no member"));
-    let nobody = Membership::new([], [], [NodeId(1)]).unwrap();
-    assert!(refusal(node.change_membership(nobody.clone()).await).contains("without voters"));
-    assert!(refusal(node.force_membership(nobody).await).contains("without voters"));
+    let no_voters = Membership::new([], [], [NodeId(1)]).unwrap();
+    assert!(refusal(node.change_membership(no_voters.clone()).await).contains("without voters"));
+    assert!(refusal(node.force_membership(no_voters).await).contains("without voters"));
     assert!(refusal(node.force_remove(9).await).contains("no member"));
     assert!(refusal(node.add_learner(1, "").await).contains("is a voter already"));
     assert!(node.members().await.unwrap().has_same_members(&voters([1, 2, 3])));
@@ -219,9 +219,9 @@ pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
 /// Then it is removed and added again while it runs.
 pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let (mut members, leader) = Members::led::<E>().await;
-    let (wiped, stays) = (leader % 3 + 1, members.node(leader));
-    stays.propose(number(1)).await.unwrap();
-    let known = stays
+    let (wiped, remaining) = (leader % 3 + 1, members.node(leader));
+    remaining.propose(number(1)).await.unwrap();
+    let known = remaining
         .members()
         .await
         .unwrap()
@@ -235,19 +235,19 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let refusal = refused.refused_stores[0];
     assert_eq!((refusal.node, refusal.known), (NodeId(wiped), known));
     assert!(refused.notes.iter().any(|note| note.contains("remove node") && note.contains("add it again")));
-    let generation = stays.status().generation;
+    let generation = remaining.status().generation;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(stays.status().generation, generation, "there was no election");
-    stays.propose(number(2)).await.unwrap();
+    assert_eq!(remaining.status().generation, generation, "there was no election");
+    remaining.propose(number(2)).await.unwrap();
     let rejoin = "membership::wiped_node_is_refused_and_rejoins_as_learner, its return";
     if !can_take::<E>(rejoin, Needs::MembershipChange) {
         return;
     }
-    stays.remove(wiped).await.unwrap();
-    stays.add_learner(wiped, "").await.unwrap();
-    stays.promote(wiped).await.unwrap();
-    let again = stays.members().await.unwrap().store(NodeId(wiped));
-    assert_eq!(again, Some(refusal.found), "it has a vote, so it is known by its disk");
+    remaining.remove(wiped).await.unwrap();
+    remaining.add_learner(wiped, "").await.unwrap();
+    remaining.promote(wiped).await.unwrap();
+    let again = remaining.members().await.unwrap().store(NodeId(wiped));
+    assert_eq!(again, Some(refusal.found), "the membership records the store of a voter");
     // With another node stopped, the quorum needs the node that was added again.
     let other = leader % 3 + 2;
     members.stop(if other > 3 { 1 } else { other }).await;
@@ -260,31 +260,31 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
 pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     assert_removed_member_fails_requests_at_once::<E>().await;
     let (mut members, leader) = Members::led::<E>().await;
-    let (gone, stays) = (members.node(leader % 3 + 1), members.node(leader));
+    let (removed_node, remaining) = (members.node(leader % 3 + 1), members.node(leader));
     let wait_for_removal = async |by_others: Option<bool>| {
-        let mut status = gone.watch();
-        let knows = |status: &Status| {
+        let mut status = removed_node.watch();
+        let knows_removal = |status: &Status| {
             status.removed.is_some_and(|it| by_others.is_none_or(|expected| it.told_by.is_some() == expected))
         };
-        let status = status.wait_for(knows).await.unwrap().clone();
+        let status = status.wait_for(knows_removal).await.unwrap().clone();
         assert!(status.notes.iter().any(|note| note.contains("was removed")), "{:?}", status.notes);
-        let refused = gone.propose(number(1)).await.unwrap_err();
+        let refused = removed_node.propose(number(1)).await.unwrap_err();
         assert!(matches!(refused, Error::NoLeader { removed: Some(_), .. }), "{refused:?}");
         assert!(refused.to_string().contains("this node was removed from the cluster"), "{refused}");
-        assert!(matches!(gone.read(|_| ()).await, Err(Error::NoLeader { removed: Some(_), .. })));
+        assert!(matches!(removed_node.read(|_| ()).await, Err(Error::NoLeader { removed: Some(_), .. })));
     };
-    stays.remove(gone.id()).await.unwrap();
+    remaining.remove(removed_node.id()).await.unwrap();
     wait_for_removal(Some(false)).await;
-    stays.add_learner(gone.id(), "").await.unwrap();
-    stays.promote(gone.id()).await.unwrap();
-    while gone.propose(number(2)).await.is_err() {}
-    gone.watch().wait_for(|status| status.removed.is_none()).await.unwrap();
+    remaining.add_learner(removed_node.id(), "").await.unwrap();
+    remaining.promote(removed_node.id()).await.unwrap();
+    while removed_node.propose(number(2)).await.is_err() {}
+    removed_node.watch().wait_for(|status| status.removed.is_none()).await.unwrap();
     // The node is isolated during its second removal.
-    members.network.isolate(gone.id());
-    stays.force_remove(gone.id()).await.unwrap();
+    members.network.isolate(removed_node.id());
+    remaining.force_remove(removed_node.id()).await.unwrap();
     // After a timeout the leader stops replicating to a removed member that is unreachable.
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(gone.status().removed, None, "the isolated node cannot know of its removal");
+    assert_eq!(removed_node.status().removed, None, "the isolated node cannot know of its removal");
     members.network.heal();
     // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the log entry may arrive first.
     wait_for_removal((E::NAME.0 != "multi-paxos").then_some(true)).await;
@@ -307,22 +307,22 @@ pub(crate) async fn request_without_engine_capability_is_refused<E: Engine>() {
 /// membership changes (15 min; a test times out after 3 min).
 pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine>() {
     let (members, leader) = Members::led::<E>().await;
-    let asks = members.node(leader % 3 + 1);
-    asks.add_learner(4, "").await.unwrap(); // node 4 does not run, so it never catches up
+    let follower = members.node(leader % 3 + 1);
+    follower.add_learner(4, "").await.unwrap(); // node 4 does not run, so it never catches up
     let change = tokio::spawn({
-        let asks = asks.clone();
-        async move { asks.promote(4).await }
+        let follower = follower.clone();
+        async move { follower.promote(4).await }
     });
     tokio::time::sleep(Duration::from_millis(300)).await; // let the request reach the leader
     members.network.isolate(leader);
     let begun = tokio::time::Instant::now();
     let ended = change.await.unwrap();
-    println!("it ended {} ms after its leader", begun.elapsed().as_millis());
+    println!("the change ended {} ms after the leader was isolated", begun.elapsed().as_millis());
     assert!(
         matches!(ended, Err(Error::OutcomeUnknown { reason }) if reason.contains("check the current members")),
         "{ended:?}"
     );
-    assert_eq!(asks.members().await.unwrap().learners(), [NodeId(4)], "the membership shows the outcome");
+    assert_eq!(follower.members().await.unwrap().learners(), [NodeId(4)], "the membership shows the outcome");
 }
 
 pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
@@ -349,10 +349,10 @@ async fn assert_removed_member_fails_requests_at_once<E: Engine>() {
     three.propose(number(0)).await.unwrap();
     one.remove(3).await.unwrap();
     let upto = one.status().commit;
-    let knows = |status: &Status| status.commit >= upto && !status.membership.contains(NodeId(3));
-    three.watch().wait_for(knows).await.unwrap();
+    let knows_removal = |status: &Status| status.commit >= upto && !status.membership.contains(NodeId(3));
+    three.watch().wait_for(knows_removal).await.unwrap();
     let refused = three.propose(number(1)).await.unwrap_err();
     assert!(matches!(refused, Error::NoLeader { removed: Some(_), .. }), "{refused:?}");
     assert!(matches!(three.read(|_| ()).await, Err(Error::NoLeader { removed: Some(_), .. })));
-    assert_eq!(three.status().removed, None, "it may yet be added again");
+    assert_eq!(three.status().removed, None, "the node may still be added again");
 }

@@ -57,17 +57,17 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
     }
     let node = |id| local_node(&network, NEW, id, &[1, 2, 3], Ledger::default()).storage(log(id));
     let nodes = [1, 2, 3].map(|id| node(id).engine::<E>().start().unwrap());
-    let held = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
+    let restored_state = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
     // A client that missed the response to its last command retries the command.
     let (op, command) = retried;
     let again = nodes[1].propose_in_session(op, command).await.unwrap().1;
     assert!(matches!(again, SessionAnswer::Answered(answer) if u64::decode(answer.clone()) == Ok(1)));
     for node in &nodes {
-        assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok(held.clone()));
+        assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok(restored_state.clone()));
     }
-    assert_eq!(nodes[2].propose(number(7)).await, Ok(held.len() as u64 + 1));
+    assert_eq!(nodes[2].propose(number(7)).await, Ok(restored_state.len() as u64 + 1));
     stop(nodes).await;
-    held
+    restored_state
 }
 
 pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engine>() {
@@ -79,11 +79,11 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
     let retried = (SessionOp::Command { session, sequence: 1, acknowledged: 1 }, command);
     nodes[0].propose_in_session(retried.0, retried.1.clone()).await.unwrap();
     let writer = nodes[0].clone();
-    let (tell, mut answered) = tokio::sync::watch::channel(0);
+    let (progress, mut answered) = tokio::sync::watch::channel(0);
     let writing = tokio::spawn(async move {
         for count in 1.. {
             writer.propose(number(count)).await.unwrap();
-            if tell.send(count).is_err() {
+            if progress.send(count).is_err() {
                 return;
             }
         }
@@ -100,16 +100,20 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
     assert_eq!((info.cluster.as_str(), &*info.engine), ("ledger", E::NAME.0));
     assert!(info.log_time > LogTime::ZERO && info.taken_at >= info.log_time, "{info}");
     assert_eq!(BackupInfo::read(&*backup).await.unwrap(), info);
-    let mut held = Vec::new();
+    let mut restored_state = Vec::new();
     #[cfg(feature = "raft")]
-    held.push(restored_on::<quorate::Raft>(&backup, retried.clone()).await);
+    restored_state.push(restored_on::<quorate::Raft>(&backup, retried.clone()).await);
     #[cfg(feature = "multi-paxos")]
-    held.push(restored_on::<quorate::MultiPaxos>(&backup, retried.clone()).await);
+    restored_state.push(restored_on::<quorate::MultiPaxos>(&backup, retried.clone()).await);
     #[cfg(feature = "paxos")]
-    held.push(restored_on::<quorate::Paxos>(&backup, retried.clone()).await);
-    for held in held {
-        assert!(held.len() as u64 > before, "{} of more than {before} are there", held.len());
-        assert_eq!(held, (0..held.len() as u64).collect::<Vec<_>>());
+    restored_state.push(restored_on::<quorate::Paxos>(&backup, retried.clone()).await);
+    for restored_state in restored_state {
+        assert!(
+            restored_state.len() as u64 > before,
+            "{} of more than {before} are there",
+            restored_state.len()
+        );
+        assert_eq!(restored_state, (0..restored_state.len() as u64).collect::<Vec<_>>());
     }
 }
 
@@ -244,7 +248,7 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
         let new = NewCluster { name: new.to_owned(), members: vec![NodeId(1)] };
         let from = Cursor::new(backup.to_vec());
         let restored = restore_backup::<E, _>(cluster, from, &new, (NodeId(1), log()), S::default()).await;
-        let error = restored.err().expect("it does not fit");
+        let error = restored.err().expect("the backup does not match");
         // The restore wrote nothing, so the directory can be reused for the right backup.
         assert!(log().snapshots().latest().await.unwrap().is_none());
         error.to_string()

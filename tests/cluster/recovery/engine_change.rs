@@ -30,7 +30,7 @@ async fn write_and_stop(nodes: [Node<Ledger>; 3], numbers: std::ops::Range<u64>)
     last
 }
 
-async fn move_all<Old: Engine, New: Engine>(from: &Path, to: &Path) -> Index {
+async fn migrate_all<Old: Engine, New: Engine>(from: &Path, to: &Path) -> Index {
     let mut covered = Index::ZERO;
     for member in 1..=3_u64 {
         let old = FileLog::open(from.join("1")).unwrap();
@@ -41,7 +41,7 @@ async fn move_all<Old: Engine, New: Engine>(from: &Path, to: &Path) -> Index {
     covered
 }
 
-async fn holds(nodes: &[Node<Ledger>; 3], upto: u64) {
+async fn assert_all_contain(nodes: &[Node<Ledger>; 3], upto: u64) {
     let all: Vec<u64> = (0..upto).collect();
     for node in nodes {
         assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok(all.clone()));
@@ -52,24 +52,24 @@ async fn holds(nodes: &[Node<Ledger>; 3], upto: u64) {
 async fn change_engine_to_multi_paxos_and_back_keeps_data() {
     let [raft, paxos, again] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let written = write_and_stop(start::<Raft>(raft.path()), 0..40).await;
-    let covered = move_all::<Raft, MultiPaxos>(raft.path(), paxos.path()).await;
+    let covered = migrate_all::<Raft, MultiPaxos>(raft.path(), paxos.path()).await;
     assert!(covered >= written);
 
     let nodes = start::<MultiPaxos>(paxos.path());
-    holds(&nodes, 40).await;
+    assert_all_contain(&nodes, 40).await;
     let later = write_and_stop(nodes, 40..80).await;
     assert!(later > covered, "indexes continue");
     // The migrated data survives a restart.
     let nodes = start::<MultiPaxos>(paxos.path());
-    holds(&nodes, 80).await;
+    assert_all_contain(&nodes, 80).await;
     write_and_stop(nodes, 80..81).await;
-    move_all::<MultiPaxos, Raft>(paxos.path(), again.path()).await;
+    migrate_all::<MultiPaxos, Raft>(paxos.path(), again.path()).await;
 
     let nodes = start::<Raft>(again.path());
-    holds(&nodes, 81).await;
+    assert_all_contain(&nodes, 81).await;
     write_and_stop(nodes, 81..100).await;
     let nodes = start::<Raft>(again.path());
-    holds(&nodes, 100).await;
+    assert_all_contain(&nodes, 100).await;
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn auto_engine_on_existing_log_keeps_its_engine() {
     };
     let nodes = [1, 2, 3].map(|id| start(id, &id.to_string()).unwrap());
     nodes.iter().for_each(|node| assert_eq!(node.status().engine, Raft::NAME));
-    holds(&nodes, 10).await;
+    assert_all_contain(&nodes, 10).await;
     let new = start(1, "new").unwrap();
     assert_eq!(new.status().engine, DefaultEngine::NAME, "a new log is the default engine's");
 }
@@ -97,14 +97,14 @@ async fn change_engine_on_unsuitable_log_fails_with_reason() {
     let [raft, paxos] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     write_and_stop(start::<Raft>(raft.path()), 0..3).await;
     let log = |dir: &Path| FileLog::open(dir.join("1")).unwrap();
-    let said = |error: quorate::StartError| error.to_string();
+    let message = |error: quorate::StartError| error.to_string();
     let new = (1.into(), log(paxos.path()));
     let wrong = change_engine::<MultiPaxos, Raft>("ledger", (1.into(), log(raft.path())), new).await;
-    assert!(said(wrong.unwrap_err()).contains("belongs to engine raft, not multi-paxos"));
+    assert!(message(wrong.unwrap_err()).contains("belongs to engine raft, not multi-paxos"));
     let empty = tempfile::tempdir().unwrap();
     let new = (1.into(), log(paxos.path()));
     let nothing = change_engine::<Raft, MultiPaxos>("ledger", (1.into(), log(empty.path())), new).await;
-    assert!(said(nothing.unwrap_err()).contains("no snapshot"));
+    assert!(message(nothing.unwrap_err()).contains("no snapshot"));
     for expected in [true, false] {
         let (old, new) = ((1.into(), log(raft.path())), (1.into(), log(paxos.path())));
         let moved = change_engine::<Raft, MultiPaxos>("ledger", old, new).await;

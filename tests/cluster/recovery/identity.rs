@@ -36,9 +36,9 @@ async fn numbers(node: &Node<Ledger>) -> Vec<u64> {
     node.read(|ledger| ledger.0.clone()).await.unwrap()
 }
 
-/// Waits for a status warning that contains `words`, and returns the warning.
-pub(crate) async fn warning<S: StateMachine>(node: &Node<S>, words: &str) -> String {
-    let find = || node.status().notes.into_iter().find(|note| note.contains(words));
+/// Waits for a status warning that contains `fragment`, and returns the warning.
+pub(crate) async fn warning<S: StateMachine>(node: &Node<S>, fragment: &str) -> String {
+    let find = || node.status().notes.into_iter().find(|note| note.contains(fragment));
     wait_while(|| find().is_none()).await;
     find().unwrap()
 }
@@ -61,10 +61,10 @@ async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u
     }
     assert!(new.promote(2).await.is_err());
     assert_eq!(new.members().await.unwrap().store(NodeId(2)), None);
-    let held = old
+    let old_state = old
         .read_at(quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO), |ledger| ledger.0.clone())
         .await;
-    assert_eq!(held.as_deref(), Ok(old_numbers));
+    assert_eq!(old_state.as_deref(), Ok(old_numbers));
 }
 
 pub(crate) async fn cluster_id_is_equal_on_all_members_and_differs_between_clusters<E: Engine>() {
@@ -156,7 +156,7 @@ async fn execute(node: &Node<Ledger>, session: SessionId, sequence: u64, value: 
 pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_cluster<E: Engine>() {
     let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let old = start::<E>(&network, 1, log(dir.path(), "old"));
-    let (kept, mut backup, mut stale) = (open_session(&old).await, Vec::new(), Vec::new());
+    let (backed_up_session, mut backup, mut stale) = (open_session(&old).await, Vec::new(), Vec::new());
     old.backup(&mut backup).await.unwrap();
     for _ in 0..8 {
         stale.push(open_session(&old).await);
@@ -183,7 +183,7 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
     for session in stale {
         assert_eq!(execute(&new, session, 1, 100).await, Err(Error::SessionExpired { session }));
     }
-    assert_eq!(execute(&new, kept, 1, 8).await, Ok(()), "a session in the backup continues");
+    assert_eq!(execute(&new, backed_up_session, 1, 8).await, Ok(()), "a session in the backup continues");
     assert_eq!(numbers(&new).await, (0..9).collect::<Vec<_>>());
     new.shutdown().await;
 }

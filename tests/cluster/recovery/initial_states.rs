@@ -45,7 +45,7 @@ struct Tables {
 }
 
 impl Database {
-    fn with(rows: &[u64]) -> Self {
+    fn with_rows(rows: &[u64]) -> Self {
         Self(Arc::new(Mutex::new(Tables { rows: rows.to_vec(), ..Tables::default() })))
     }
 
@@ -116,7 +116,7 @@ pub(crate) async fn given_state_without_automatic_snapshots_reaches_a_new_member
 
 pub(crate) async fn existing_database_reaches_a_new_member<E: Engine>() {
     let network = LocalNetwork::new();
-    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with(&[7])));
+    let nodes = [1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with_rows(&[7])));
     nodes[0].propose(8).await.unwrap();
     let joined = member::<E, _>(&network, 4, Database::default());
     nodes[0].add_learner(4, "").await.unwrap();
@@ -128,14 +128,15 @@ pub(crate) async fn existing_database_reaches_a_new_member<E: Engine>() {
 pub(crate) async fn database_on_one_initial_member_only_prevents_the_bootstrap<E: Engine>() {
     let network = LocalNetwork::new();
     let rows = |id| if id == 1 { &[7][..] } else { &[] };
-    assert_no_bootstrap([1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with(rows(id))))).await;
+    assert_no_bootstrap([1, 2, 3].map(|id| member::<E, _>(&network, id, Database::with_rows(rows(id)))))
+        .await;
 }
 
 pub(crate) async fn states_with_the_same_bytes_in_another_order_prevent_the_bootstrap<E: Engine>() {
     let network = LocalNetwork::new();
     let accounts = |alice, bob| Accounts([("alice".to_owned(), alice), ("bob".to_owned(), bob)].into());
-    let given = [(1, accounts(7, 5)), (2, accounts(7, 5)), (3, accounts(5, 7))];
-    assert_no_bootstrap(given.map(|(id, state)| member::<E, _>(&network, id, state))).await;
+    let states = [(1, accounts(7, 5)), (2, accounts(7, 5)), (3, accounts(5, 7))];
+    assert_no_bootstrap(states.map(|(id, state)| member::<E, _>(&network, id, state))).await;
 }
 
 pub(crate) async fn equal_states_in_another_hash_order_bootstrap<E: Engine>() {

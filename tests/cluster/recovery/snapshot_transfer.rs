@@ -48,10 +48,10 @@ struct Cluster {
 
 impl Cluster {
     fn start<E: Engine>() -> Self {
-        Self::keeping::<E>(0)
+        Self::with_keep_bytes::<E>(0)
     }
 
-    fn keeping<E: Engine>(keep_bytes: u64) -> Self {
+    fn with_keep_bytes<E: Engine>(keep_bytes: u64) -> Self {
         let mut cluster = Self {
             keep_bytes,
             dir: tempfile::tempdir().unwrap(),
@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     async fn stop(&mut self, id: u64) {
-        self.nodes[id as usize - 1].take().expect("it runs").shutdown().await;
+        self.nodes[id as usize - 1].take().expect("the node runs").shutdown().await;
     }
 
     fn node(&self, id: u64) -> &Node<Heavy> {
@@ -106,21 +106,25 @@ impl Cluster {
     async fn leave_one_behind(&mut self) -> (u64, u64, u64) {
         self.node(1).propose(1).await.unwrap();
         let leader = self.node(1).wait_for_leader().await.unwrap().0;
-        let (follower, away) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-        self.stop(away).await;
+        let (follower, lagging) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        self.stop(lagging).await;
         for _ in 0..100 {
             self.node(leader).propose(1).await.unwrap();
         }
         for id in [leader, follower] {
             while self.node(id).take_snapshot().await.unwrap() < Index(80) {}
         }
-        assert_eq!(self.node(follower).wait_for_leader().await.unwrap().0, leader, "it leads all the time");
-        (leader, follower, away)
+        assert_eq!(
+            self.node(follower).wait_for_leader().await.unwrap().0,
+            leader,
+            "the leader has not changed"
+        );
+        (leader, follower, lagging)
     }
 }
 
 pub(crate) async fn slightly_lagging_follower_gets_no_snapshot<E: Engine>() {
-    let cluster = Cluster::keeping::<E>(256 << 10);
+    let cluster = Cluster::with_keep_bytes::<E>(256 << 10);
     cluster.node(1).propose(1).await.unwrap();
     // The first snapshot, of the initial state, retains no log. So every node must have that snapshot before one falls behind.
     for id in 1..=3 {
@@ -145,22 +149,25 @@ pub(crate) async fn slightly_lagging_follower_gets_no_snapshot<E: Engine>() {
 
 pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     let mut cluster = Cluster::start::<E>();
-    let (leader, follower, away) = cluster.leave_one_behind().await;
-    cluster.start_node::<E>(away);
-    assert_eq!(cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await, Ok((101, 5 << 19)));
+    let (leader, follower, lagging) = cluster.leave_one_behind().await;
+    cluster.start_node::<E>(lagging);
+    assert_eq!(
+        cluster.node(lagging).read(|heavy| (heavy.count, heavy.weight.len())).await,
+        Ok((101, 5 << 19))
+    );
     assert!(cluster.sent(follower) >= 3, "the follower sent {} chunks", cluster.sent(follower));
     assert_eq!(cluster.sent(leader), 0, "the leader sent chunks");
-    cluster.node(away).propose(1).await.unwrap();
+    cluster.node(lagging).propose(1).await.unwrap();
 }
 
 /// The leader's snapshot replaces the partial snapshot from the follower. Snapshots of 2 members at the same index may differ in their
 /// bytes, so a transfer cannot resume from another sender.
 pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     let mut cluster = Cluster::start::<E>();
-    let (leader, follower, away) = cluster.leave_one_behind().await;
+    let (leader, follower, lagging) = cluster.leave_one_behind().await;
     cluster.chunks_max[follower as usize - 1].store(1, Ordering::SeqCst);
-    cluster.start_node::<E>(away);
-    let read = async || cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await;
+    cluster.start_node::<E>(lagging);
+    let read = async || cluster.node(lagging).read(|heavy| (heavy.count, heavy.weight.len())).await;
     let seen = loop {
         // The leader sends the snapshot itself only after the delegation times out.
         if let Ok(seen) = read().await {
@@ -172,7 +179,7 @@ pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     assert!(cluster.sent(leader) >= 3, "the leader sent {} chunks", cluster.sent(leader));
     cluster.network.heal();
     cluster.node(follower).propose(1).await.unwrap();
-    assert_eq!(cluster.node(away).read(|heavy| heavy.count).await, Ok(102));
+    assert_eq!(cluster.node(lagging).read(|heavy| heavy.count).await, Ok(102));
 }
 
 /// A node that restarts while it receives a snapshot gets only the remaining chunks.
@@ -180,18 +187,18 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     /// The number of chunks, out of 11, that arrive before the restart.
     const CHUNKS: usize = 8;
     let mut cluster = Cluster::start::<E>();
-    let (sender, other, away) = cluster.leave_one_behind().await;
+    let (sender, other, lagging) = cluster.leave_one_behind().await;
     cluster.stop(other).await; // leaves only 1 possible sender
-    cluster.cut.store(away, Ordering::SeqCst);
+    cluster.cut.store(lagging, Ordering::SeqCst);
     cluster.chunks_max[sender as usize - 1].store(CHUNKS, Ordering::SeqCst);
-    cluster.start_node::<E>(away);
+    cluster.start_node::<E>(lagging);
     tests::wait_while(|| cluster.sent(sender) <= CHUNKS).await;
-    cluster.stop(away).await;
+    cluster.stop(lagging).await;
     cluster.chunks_max[sender as usize - 1].store(usize::MAX, Ordering::SeqCst);
     cluster.network.heal();
     let before = cluster.sent(sender);
-    cluster.start_node::<E>(away);
-    let read = async || cluster.node(away).read(|heavy| (heavy.count, heavy.weight.len())).await;
+    cluster.start_node::<E>(lagging);
+    let read = async || cluster.node(lagging).read(|heavy| (heavy.count, heavy.weight.len())).await;
     while read().await != Ok((101, 5 << 19)) {}
     // 3 chunks were missing. The first may be requested twice, and a slow machine may resend another.
     let sent = cluster.sent(sender) - before;

@@ -78,19 +78,19 @@ pub(crate) async fn cluster_bootstrapped_from_survivor_keeps_its_data<E: Engine>
     assert_eq!(written, (0..50).collect::<Vec<_>>());
     bootstrap::<E>(dir.path(), &[1, 2, 3]).await;
     let network = LocalNetwork::new();
-    let again = |network: &LocalNetwork| {
+    let start_new_cluster = |network: &LocalNetwork| {
         [1, 2, 3].map(|id| start::<E>(network, NEW, id, &[1, 2, 3], log(dir.path(), &format!("new-{id}"))))
     };
-    let nodes = again(&network);
+    let nodes = start_new_cluster(&network);
     for (node, count) in nodes.iter().zip(50..) {
         node.propose(number(count)).await.unwrap();
     }
-    all_hold_and_stop(nodes, 53).await;
-    all_hold_and_stop(again(&network), 53).await;
+    assert_contents_and_stop(nodes, 53).await;
+    assert_contents_and_stop(start_new_cluster(&network), 53).await;
     assert_eq!(survivor::<E>(dir.path(), 1).await.membership().voters().len(), 3, "the old log is as it was");
 }
 
-async fn all_hold_and_stop(nodes: [Node<Ledger>; 3], upto: u64) {
+async fn assert_contents_and_stop(nodes: [Node<Ledger>; 3], upto: u64) {
     for node in &nodes {
         assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok((0..upto).collect()));
     }
@@ -114,9 +114,9 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
     }
     assert_eq!(one.members().await.unwrap().voters(), [1, 4, 5].map(NodeId));
     // Two members of the old cluster return.
-    let back = [2, 3].map(|id| old::<E>(&network, dir.path(), id));
+    let old_members = [2, 3].map(|id| old::<E>(&network, dir.path(), id));
     // They are a majority of the old cluster, so they can commit. A new cluster name cannot prevent that.
-    while back[0].propose(number(1000)).await.is_err() {}
+    while old_members[0].propose(number(1000)).await.is_err() {}
     for count in 31..40 {
         one.propose(number(count)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -129,7 +129,7 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
     let refused = |node: &Node<Ledger>| {
         node.status().notes.iter().any(|note| note.contains("of cluster") && note.contains(NEW))
     };
-    tests::wait_while(|| !back.iter().any(refused)).await; // the status lags briefly
+    tests::wait_while(|| !old_members.iter().any(refused)).await; // the status lags briefly
     assert_eq!(one.read(|ledger| ledger.0.clone()).await, Ok((0..40).collect()));
     one.shutdown().await;
 }
@@ -159,8 +159,8 @@ pub(crate) async fn survivor_with_longer_log_compares_greater<E: Engine>() {
     let new = NewCluster { name: NEW.to_owned(), members: vec![NodeId(3)] };
     let to = || (NodeId(3), log(dir.path(), "new-3"));
     let message = |error: Result<Ledger, quorate::StartError>| error.err().unwrap().to_string();
-    for not_its in [StoreId::default(), first.store()] {
-        let refused = message(third.unsafe_bootstrap(&new, to(), not_its, Ledger::default()).await);
+    for wrong_store in [StoreId::default(), first.store()] {
+        let refused = message(third.unsafe_bootstrap(&new, to(), wrong_store, Ledger::default()).await);
         assert!(refused.contains("not accepted for its disk") && refused.contains(&store), "{refused}");
     }
     let same = NewCluster { name: OLD.to_owned(), ..new.clone() };

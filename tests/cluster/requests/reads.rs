@@ -124,7 +124,7 @@ pub(crate) async fn partitioned_leader_serves_lease_reads<E: Engine>() {
         network.heal();
         assert!(!matches!(confirmed, Ok(Ok(_))), "a linearizable read succeeded without a quorum");
         if let Ok(Ok(seen)) = leased {
-            return assert!(seen > 0, "what was written is there");
+            return assert!(seen > 0, "the lease read sees the write");
         }
     }
     panic!("no lease read was answered without the others");

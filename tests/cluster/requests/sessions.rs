@@ -23,18 +23,18 @@ async fn open(node: &Node<Ledger>, idle_max_ms: u64) -> SessionId {
     }
 }
 
-async fn ask(node: &Node<Ledger>, op: SessionOp, command: u64) -> Result<(Index, Bytes), Error> {
+async fn execute(node: &Node<Ledger>, op: SessionOp, command: u64) -> Result<(Index, Bytes), Error> {
     match node.propose_in_session(op, number(command).into_bytes().unwrap()).await? {
-        (index, SessionAnswer::Answered(answer)) => Ok((index, answer)),
+        (index, SessionAnswer::Answered(response)) => Ok((index, response)),
         other => panic!("{other:?} instead of an answer"),
     }
 }
 
 /// Proposes a command, and retries while the outcome is unknown. A session makes the retry safe.
-async fn ask_until_answered(node: &Node<Ledger>, op: SessionOp, command: u64) -> Bytes {
+async fn execute_with_retries(node: &Node<Ledger>, op: SessionOp, command: u64) -> Bytes {
     loop {
-        match ask(node, op, command).await {
-            Ok((_, answer)) => return answer,
+        match execute(node, op, command).await {
+            Ok((_, response)) => return response,
             Err(error) => assert!(error.may_have_happened(), "{error}"),
         }
     }
@@ -50,12 +50,12 @@ pub(crate) async fn commands_in_and_outside_sessions_keep_their_order<E: Engine>
             waiting.push(tokio::spawn(node.propose(number(command))));
         } else {
             let op = SessionOp::Command { session, sequence: command, acknowledged: 1 };
-            let asked = node.propose_in_session(op, number(command).into_bytes().unwrap());
-            waiting.push(tokio::spawn(async move { asked.await.map(|_| 0) }));
+            let proposal = node.propose_in_session(op, number(command).into_bytes().unwrap());
+            waiting.push(tokio::spawn(async move { proposal.await.map(|_| 0) }));
         }
     }
-    for asked in waiting {
-        asked.await.unwrap().unwrap();
+    for proposal in waiting {
+        proposal.await.unwrap().unwrap();
     }
     assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok((1..=100).collect()));
 }
@@ -65,13 +65,13 @@ pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
     let (idle, busy) = (open(&nodes[0], 1).await, open(&nodes[0], HOUR).await);
     tokio::time::sleep(Duration::from_millis(20)).await;
     let command = |session| SessionOp::Command { session, sequence: 1, acknowledged: 1 };
-    let refused = ask(&nodes[1], command(idle), 1).await;
+    let refused = execute(&nodes[1], command(idle), 1).await;
     assert_eq!(refused, Err(Error::SessionExpired { session: idle }));
     assert!(!refused.unwrap_err().may_have_happened());
-    assert!(ask(&nodes[1], command(busy), 2).await.is_ok());
+    assert!(execute(&nodes[1], command(busy), 2).await.is_ok());
     let closed = nodes[2].propose_in_session(SessionOp::Close { session: busy }, Bytes::new()).await;
     assert!(matches!(closed, Ok((_, SessionAnswer::Closed))), "{closed:?}");
-    assert_eq!(ask(&nodes[0], command(busy), 2).await, Err(Error::SessionExpired { session: busy }));
+    assert_eq!(execute(&nodes[0], command(busy), 2).await, Err(Error::SessionExpired { session: busy }));
     assert_eq!(nodes[0].read(|ledger| ledger.0.clone()).await, Ok(vec![2]));
 }
 
@@ -80,7 +80,7 @@ pub(crate) async fn session_responses_survive_snapshots_and_restarts<E: Engine>(
     let mut cluster = OnDisk::start::<E>(eager).await;
     let session = open(cluster.node(1), HOUR).await;
     let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
-    let answer = ask_until_answered(cluster.node(1), op, 7).await;
+    let response = execute_with_retries(cluster.node(1), op, 7).await;
     for filler in 0..30 {
         // The outcome of these commands does not matter.
         let _ = cluster.node(2).propose(number(100 + filler)).await;
@@ -90,7 +90,7 @@ pub(crate) async fn session_responses_survive_snapshots_and_restarts<E: Engine>(
     for _ in 0..2 {
         cluster.restart_all::<E>().await;
         for id in 1..=3 {
-            assert_eq!(ask_until_answered(cluster.node(id), op, 7).await, answer);
+            assert_eq!(execute_with_retries(cluster.node(id), op, 7).await, response);
         }
     }
     let count = cluster.node(1).read(|ledger| ledger.0.iter().filter(|number| **number == 7).count()).await;

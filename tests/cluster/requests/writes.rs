@@ -50,8 +50,8 @@ pub(crate) async fn writes_of_one_handle_keep_their_order<E: Engine>() {
     for node in &nodes {
         let before = node.read(|ledger| ledger.0.len() as u64).await.unwrap();
         let writes: Vec<_> = (0..1000).map(|count| node.propose(number(count))).collect();
-        let answers: Vec<_> = join_all(writes).await.into_iter().map(Result::unwrap).collect();
-        assert!(answers.is_sorted() && answers[0] == before + 1);
+        let responses: Vec<_> = join_all(writes).await.into_iter().map(Result::unwrap).collect();
+        assert!(responses.is_sorted() && responses[0] == before + 1);
     }
 }
 
@@ -89,16 +89,19 @@ pub(crate) async fn batch_under_concurrent_writes_stays_contiguous<E: Engine>() 
             singles.push(node.propose(number(0)));
         }
     }
-    let (firsts, answers): (Vec<u64>, Vec<_>) = batches.into_iter().unzip();
-    let (answers, singles) = tokio::join!(join_all(answers), join_all(singles));
+    let (firsts, responses): (Vec<u64>, Vec<_>) = batches.into_iter().unzip();
+    let (responses, singles) = tokio::join!(join_all(responses), join_all(singles));
     assert!(singles.iter().all(Result::is_ok));
-    let held = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
-    for (first, answers) in firsts.into_iter().zip(answers) {
-        let (answers, round) = (answers.unwrap(), (first - 1) / 3000);
-        let at = held.iter().position(|number| *number == first).unwrap() as u64;
-        assert_eq!(answers, (at + 1..=at + 1 + round).collect::<Vec<_>>());
+    let applied = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
+    for (first, responses) in firsts.into_iter().zip(responses) {
+        let (responses, round) = (responses.unwrap(), (first - 1) / 3000);
+        let at = applied.iter().position(|number| *number == first).unwrap() as u64;
+        assert_eq!(responses, (at + 1..=at + 1 + round).collect::<Vec<_>>());
         assert!(
-            (first..).zip(&held[at as usize..]).take(answers.len()).all(|(wanted, held)| wanted == *held)
+            (first..)
+                .zip(&applied[at as usize..])
+                .take(responses.len())
+                .all(|(wanted, applied)| wanted == *applied)
         );
     }
     assert_eq!(nodes[1].propose_batch([]).await, Ok(Vec::new()));
@@ -123,9 +126,9 @@ pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>(
     let busy = node.try_propose((99, vec![0; 1000])).await;
     assert_eq!(busy, Err(Error::Busy { bytes_max: 4000 }));
     // Waiting requests are admitted in call order, not in poll order.
-    let mut answers = join_all(writes.into_iter().rev()).await;
-    answers.reverse();
-    assert_eq!(answers, (1..=50).map(Ok).collect::<Vec<_>>());
+    let mut responses = join_all(writes.into_iter().rev()).await;
+    responses.reverse();
+    assert_eq!(responses, (1..=50).map(Ok).collect::<Vec<_>>());
     assert_eq!(node.try_propose((99, vec![0; 1000])).await, Ok(51));
 }
 
@@ -133,26 +136,30 @@ pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>(
 pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
     let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let [node, b, c] = in_memory::<E>(&small);
-    let whole = async || node.try_propose((0, vec![0; 3990])).await;
-    assert_eq!(whole().await, Ok(1));
+    let propose_whole_budget = async || node.try_propose((0, vec![0; 3990])).await;
+    assert_eq!(propose_whole_budget().await, Ok(1));
     let writes: Vec<_> = (0..100).map(|count| node.propose(number(count))).collect();
     assert!(join_all(writes).await.iter().all(Result::is_ok));
-    assert_eq!(whole().await, Ok(102));
+    assert_eq!(propose_whole_budget().await, Ok(102));
     assert!(node.propose_batch((0..100).map(number)).await.is_ok());
-    assert_eq!(whole().await, Ok(203));
+    assert_eq!(propose_whole_budget().await, Ok(203));
     let in_session = node.propose_in_session(SessionOp::Open { idle_max_ms: 1000 }, Bytes::new());
     assert!(in_session.await.is_ok());
-    assert_eq!(whole().await, Ok(204));
+    assert_eq!(propose_whole_budget().await, Ok(204));
     for level in [ReadLevel::Linearizable, ReadLevel::AtLeast(Index(1))] {
         let reads: Vec<_> = (0..100).map(|_| node.read_at(level, |ledger| ledger.0.len())).collect();
         assert!(join_all(reads).await.iter().all(Result::is_ok));
     }
-    assert_eq!(whole().await, Ok(205));
+    assert_eq!(propose_whole_budget().await, Ok(205));
     b.shutdown().await;
     c.shutdown().await;
     let (write, read) = tokio::join!(node.propose(number(0)), node.read(|ledger| ledger.0.len()));
     assert!(write.is_err() && read.is_err());
-    assert_eq!(whole().now_or_never(), None, "it got in, and waits for a leader");
+    assert_eq!(
+        propose_whole_budget().now_or_never(),
+        None,
+        "the request is admitted, and waits for a leader"
+    );
 }
 
 /// The task that proposed the waiting write does not poll it, and sends another request to the node.
@@ -160,11 +167,11 @@ pub(crate) async fn unpolled_write_waiting_for_budget_blocks_no_other<E: Engine>
     let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let nodes = in_memory::<E>(&small);
     let first = nodes[0].propose((1, vec![0; 3990]));
-    let mut left_alone = Box::pin(nodes[0].propose((2, vec![0; 3990])));
-    assert_eq!((&mut left_alone).now_or_never(), None);
+    let mut unpolled = Box::pin(nodes[0].propose((2, vec![0; 3990])));
+    assert_eq!((&mut unpolled).now_or_never(), None);
     assert_eq!(first.await, Ok(1));
     assert_eq!(nodes[0].propose(number(3)).await, Ok(3));
-    assert_eq!(left_alone.await, Ok(2));
+    assert_eq!(unpolled.await, Ok(2));
 }
 
 /// A task that awaits many writes stores and moves as many futures.
@@ -198,8 +205,8 @@ pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
     node.shutdown().await;
     let mut writes: Vec<_> = writes.into_iter().map(Box::pin).collect();
     while !writes.is_empty() {
-        let (answer, _, rest) = select_all(writes).await;
-        assert!(!matches!(answer, Err(Error::NoLeader { .. })), "{answer:?}");
+        let (response, _, rest) = select_all(writes).await;
+        assert!(!matches!(response, Err(Error::NoLeader { .. })), "{response:?}");
         writes = rest;
     }
     for _ in 0..100 {
@@ -213,27 +220,27 @@ pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
 pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engine>() {
     let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let within = runtime.enter();
+    let runtime_guard = runtime.enter();
     // The other members do not run.
     let node = member::<E, _>(&LocalNetwork::new(), 1, MemoryLog::new(), &small);
-    drop(within);
+    drop(runtime_guard);
     let in_flight = node.propose((0, vec![0; 3990]));
     let waiting = [(); 2].map(|()| node.propose(number(1)));
     runtime.shutdown_background();
     assert!(in_flight.await.is_err());
-    for answer in join_all(waiting).await {
-        assert!(matches!(answer, Err(Error::Stopped { .. })), "{answer:?}");
+    for response in join_all(waiting).await {
+        assert!(matches!(response, Err(Error::Stopped { .. })), "{response:?}");
     }
 }
 
 pub(crate) async fn last_write_is_applied_everywhere_without_heartbeat<E: Engine>() {
-    let (network, clock) = (LocalNetwork::new(), Faulty(SystemClock::new(), FaultSwitch::default()));
+    let (network, clock) = (LocalNetwork::new(), Faulty::new(SystemClock::new(), FaultSwitch::default()));
     let nodes = [1, 2, 3].map(|id| {
         let node = local_node(&network, "standstill", id, &[1, 2, 3], Ledger::default());
         node.clock(clock.clone()).engine::<E>().start().unwrap()
     });
     let leader = leader(&nodes).await;
-    clock.1.stopped_at.set(clock.now()).unwrap();
+    clock.switch.stopped_at.set(clock.now()).unwrap();
     for _ in 0..100 {
         let (index, count) = leader.propose_indexed(number(7)).await.unwrap();
         for node in &nodes {

@@ -34,7 +34,7 @@ impl StateMachine for Persistent {
     type Snapshot = SerdeSnapshot<(Index, Vec<u64>)>;
 
     fn apply(&mut self, _: ApplyContext, _: u64) -> u64 {
-        unreachable!("it takes batches")
+        unreachable!("the node calls `apply_batch`")
     }
 
     fn apply_batch(
@@ -42,13 +42,13 @@ impl StateMachine for Persistent {
         commands: impl Iterator<Item = Result<(ApplyContext, u64), Failure>>,
         mut reply: impl FnMut(u64),
     ) -> Result<(), Failure> {
-        let mut kept = self.0.lock().unwrap();
+        let mut state = self.0.lock().unwrap();
         for command in commands {
             let (at, number) = command?;
-            assert!(at.index > kept.upto || at.offset > 0, "{at:?} is applied again");
-            kept.upto = at.index;
-            kept.numbers.push(number);
-            reply(kept.numbers.len() as u64);
+            assert!(at.index > state.upto || at.offset > 0, "{at:?} is applied again");
+            state.upto = at.index;
+            state.numbers.push(number);
+            reply(state.numbers.len() as u64);
         }
         Ok(())
     }
@@ -58,8 +58,8 @@ impl StateMachine for Persistent {
     }
 
     fn snapshot(&self) -> Self::Snapshot {
-        let kept = self.0.lock().unwrap();
-        SerdeSnapshot((kept.upto, kept.numbers.clone()))
+        let state = self.0.lock().unwrap();
+        SerdeSnapshot((state.upto, state.numbers.clone()))
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
@@ -82,8 +82,8 @@ pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>(
         for number in incarnation * 10..incarnation * 10 + 10 {
             assert_eq!(node.propose(number).await, Ok(number + 1));
         }
-        let kept = node.read(|persistent| persistent.0.lock().unwrap().numbers.clone()).await;
-        assert_eq!(kept, Ok((0..incarnation * 10 + 10).collect()));
+        let state = node.read(|persistent| persistent.0.lock().unwrap().numbers.clone()).await;
+        assert_eq!(state, Ok((0..incarnation * 10 + 10).collect()));
         let refused = node.propose_in_session(SessionOp::Open { idle_max_ms: 1000 }, Bytes::new()).await;
         assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
         node.shutdown().await;
@@ -143,7 +143,7 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
         let refused = node.take_snapshot().await.unwrap_err();
         assert!(refused.to_string().contains("its last field is missing"), "{refused}");
         let Status { snapshot, notes, .. } = node.status();
-        assert_eq!(snapshot, Index(0), "its log is whole");
+        assert_eq!(snapshot, Index(0), "the log is not compacted");
         let has_warning =
             notes.iter().any(|note| note.contains("the log keeps growing") && note.contains("missing"));
         assert!(has_warning, "{notes:?}");
@@ -151,12 +151,12 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
     }
 }
 
-/// A sum that miscalculates on the command `mistakes_at`, so that a replica diverges.
+/// A sum that miscalculates on the command `diverges_at`, so that a replica diverges.
 #[derive(Clone, Serialize, Deserialize)]
 struct Sum {
     sum: u64,
     #[serde(skip)]
-    mistakes_at: Option<u64>,
+    diverges_at: Option<u64>,
 }
 
 impl StateMachine for Sum {
@@ -164,7 +164,7 @@ impl StateMachine for Sum {
     type Response = u64;
 
     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
-        self.sum += if self.mistakes_at == Some(add) { 1 } else { add };
+        self.sum += if self.diverges_at == Some(add) { 1 } else { add };
         self.sum
     }
 
@@ -178,20 +178,20 @@ impl StateMachine for Sum {
 pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
     let network = LocalNetwork::new();
     let nodes = [1, 2, 3].map(|id| {
-        let mistakes_at = (id == 2).then_some(13);
-        let node = local_node(&network, "sums", id, &[1, 2, 3], Sum { sum: 0, mistakes_at }).engine::<E>();
+        let diverges_at = (id == 2).then_some(13);
+        let node = local_node(&network, "sums", id, &[1, 2, 3], Sum { sum: 0, diverges_at }).engine::<E>();
         node.config(NodeConfig::default().compare_every_entries(5)).start().unwrap()
     });
-    let sound = &nodes[0];
+    let healthy = &nodes[0];
     for add in 0..13 {
-        sound.propose(add).await.unwrap();
+        healthy.propose(add).await.unwrap();
     }
     assert!(nodes.iter().all(|node| node.status().stopped.is_none()), "equal states stop nobody");
     let mut status = nodes[1].watch();
     let mut add = 13;
     while status.borrow_and_update().stopped.is_none() {
         // The diverged node may be the leader. Proposals forwarded to it may then have an unknown outcome.
-        let _ = sound.propose(add).await;
+        let _ = healthy.propose(add).await;
         add += 1;
         assert!(add < 10_000, "the difference is never found");
     }

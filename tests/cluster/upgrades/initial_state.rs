@@ -20,24 +20,28 @@ use super::{FAST_TIMING, Members, add, first, short_segments};
 #[derive(Clone, Serialize, Deserialize)]
 struct Slow {
     jobs: Vec<String>,
-    #[serde(serialize_with = "pass", skip_deserializing)]
+    #[serde(serialize_with = "wait_at_gate", skip_deserializing)]
     gate: Arc<Gate>,
 }
 
 /// The number of snapshots that may still be written; unlimited if `None`.
 #[derive(Default)]
-struct Gate(Mutex<Option<u32>>, Condvar);
+struct Gate {
+    writes_left: Mutex<Option<u32>>,
+    changed: Condvar,
+}
 
-fn pass<S: Serializer>(gate: &Arc<Gate>, into: S) -> Result<S::Ok, S::Error> {
-    let mut left = gate.1.wait_while(gate.0.lock().unwrap(), |left| *left == Some(0)).unwrap();
+fn wait_at_gate<S: Serializer>(gate: &Arc<Gate>, into: S) -> Result<S::Ok, S::Error> {
+    let mut left =
+        gate.changed.wait_while(gate.writes_left.lock().unwrap(), |left| *left == Some(0)).unwrap();
     *left = left.map(|left| left - 1);
     into.serialize_unit()
 }
 
 impl Gate {
     fn set(&self, left: Option<u32>) {
-        *self.0.lock().unwrap() = left;
-        self.1.notify_all();
+        *self.writes_left.lock().unwrap() = left;
+        self.changed.notify_all();
     }
 }
 
@@ -48,8 +52,11 @@ impl Slow {
 }
 
 /// Starts 3 initial members that write the snapshot of their initial state, and no further snapshot until their gates open.
-fn start_gated(given: &[&str], start: impl Fn(u64, Slow) -> Node<Slow>) -> ([Node<Slow>; 3], [Arc<Gate>; 3]) {
-    let machines = [1, 2, 3].map(|id| (id, Slow::of(given)));
+fn start_gated(
+    initial_jobs: &[&str],
+    start: impl Fn(u64, Slow) -> Node<Slow>,
+) -> ([Node<Slow>; 3], [Arc<Gate>; 3]) {
+    let machines = [1, 2, 3].map(|id| (id, Slow::of(initial_jobs)));
     let gates = machines.each_ref().map(|(_, slow)| slow.gate.clone());
     let nodes = machines.map(|(id, slow)| start(id, slow));
     // The runtime has one thread, so no node has run yet.
@@ -128,8 +135,8 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
     }
     let (members, long) = (Members::new(), Duration::from_secs(10));
     let slow_elections = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..FAST_TIMING };
-    let given = || first::Jobs { waiting: owned(&["a"]) };
-    let nodes = [1, 2, 3].map(|id| members.start_with::<_, E>(id, given(), slow_elections).unwrap());
+    let initial_jobs = || first::Jobs { waiting: owned(&["a"]) };
+    let nodes = [1, 2, 3].map(|id| members.start_with::<_, E>(id, initial_jobs(), slow_elections).unwrap());
     join_all(nodes.iter().map(until_bootstrapped)).await;
     members.network.isolate(NodeId(3));
     let meanwhile = async {
@@ -144,19 +151,20 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
 /// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped, the replicas would differ permanently.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
     let members = Members::new();
-    let given = |jobs: &[&str]| first::Jobs { waiting: owned(jobs) };
-    let one = members.start::<_, E>(1, given(&["a", "b"])).unwrap();
+    let initial_jobs = |jobs: &[&str]| first::Jobs { waiting: owned(jobs) };
+    let one = members.start::<_, E>(1, initial_jobs(&["a", "b"])).unwrap();
     let (two, three) = (members.first::<E>(2), members.first::<E>(3));
     let request = two.propose(add("c"));
     for (node, others) in [(&one, "2, 3"), (&two, "1"), (&three, "1")] {
-        let words = format!("was given another state than the initial members {others}; give all the same");
+        let fragment =
+            format!("was given another state than the initial members {others}; give all the same");
         let mut status = node.watch();
-        let warned = status.wait_for(|status| status.notes.iter().any(|note| note.contains(&words)));
+        let warned = status.wait_for(|status| status.notes.iter().any(|note| note.contains(&fragment)));
         timeout(Duration::from_secs(60), warned).await.expect("the node warns").unwrap();
     }
     one.shutdown().await;
-    let one = members.start::<_, E>(1, given(&[])).unwrap();
-    assert_eq!(request.await, Ok(1), "once all were given the same");
+    let one = members.start::<_, E>(1, initial_jobs(&[])).unwrap();
+    assert_eq!(request.await, Ok(1), "the cluster bootstraps once all initial states are equal");
     for node in [&one, &two, &three] {
         assert_eq!(node.read(|jobs| jobs.waiting.len()).await, Ok(1));
     }
@@ -202,8 +210,8 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
         members.start_with::<_, E>(id, jobs, slow).unwrap()
     };
     let [one, two, three] = [1, 2, 3].map(|id| start(id, &["a", "b"]));
-    let kept = members.dir.path().join("3/snapshots/0000000000000000.snap");
-    let bootstrapped = tests::wait_while(|| !kept.exists() && three.status().commit == Index::ZERO);
+    let snapshot_file = members.dir.path().join("3/snapshots/0000000000000000.snap");
+    let bootstrapped = tests::wait_while(|| !snapshot_file.exists() && three.status().commit == Index::ZERO);
     timeout(Duration::from_secs(60), bootstrapped).await.expect("the state is written down");
     three.shutdown().await;
     let three = start(3, &[]);

@@ -212,14 +212,15 @@ fn add_urgent(job: &str) -> second::Command {
 }
 
 /// Asserts that a version 1 command is refused because of node 1, at the latest once node 1 has reported its version.
-async fn is_refused(node: &Node<second::Jobs>) {
-    let words = "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
+async fn assert_urgent_job_is_refused(node: &Node<second::Jobs>) {
+    let fragment =
+        "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
     let refused_for_version = async {
         loop {
             match node.propose(add_urgent("early")).await {
-                Err(Error::Refused { reason }) if reason.contains(words) => return,
+                Err(Error::Refused { reason }) if reason.contains(fragment) => return,
                 Err(Error::Refused { .. } | Error::NoLeader { .. }) => sleep(Duration::from_millis(10)).await,
-                other => panic!("it was not refused: {other:?}"),
+                other => panic!("the command was not refused: {other:?}"),
             }
         }
     };
@@ -229,7 +230,7 @@ async fn is_refused(node: &Node<second::Jobs>) {
 async fn stop_cause<S: StateMachine>(node: &Node<S>) -> String {
     let mut status = node.watch();
     let stopped = timeout(Duration::from_secs(60), status.wait_for(|status| status.stopped.is_some())).await;
-    stopped.expect("it stops").unwrap().stopped.clone().unwrap().to_string()
+    stopped.expect("the node stops").unwrap().stopped.clone().unwrap().to_string()
 }
 
 /// A complete rolling upgrade, with requests at each member between the steps.
@@ -240,7 +241,7 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
 
     three.shutdown().await;
     let three = members.second::<E>(3);
-    is_refused(&three).await;
+    assert_urgent_job_is_refused(&three).await;
     assert_eq!(three.propose(add_as_before("b")).await, Ok(2));
     assert_eq!(two.propose(add("c")).await, Ok(3));
     // The snapshot must stay readable for the members that run version 0.
@@ -248,7 +249,7 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
 
     two.shutdown().await;
     let two = members.second::<E>(2);
-    is_refused(&two).await;
+    assert_urgent_job_is_refused(&two).await;
     assert_eq!(one.propose(add("d")).await, Ok(4));
 
     one.shutdown().await;
@@ -279,11 +280,11 @@ async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     let (one, two) = (members.second::<E>(1), members.second::<E>(2));
     assert_eq!(one.propose(add_urgent("c")).await, Ok(3));
     one.shutdown().await;
-    let back = members.first::<E>(1);
-    let why = stop_cause(&back).await;
-    assert!(why.contains("this node runs version 0; start it with version 1 or a later one"), "{why}");
+    let downgraded = members.first::<E>(1);
+    let cause = stop_cause(&downgraded).await;
+    assert!(cause.contains("this node runs version 0; start it with version 1 or a later one"), "{cause}");
     assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others continue");
-    assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "with what was agreed");
+    assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "the others keep the agreed version");
 
     two.take_snapshot().await.unwrap();
     two.shutdown().await;
@@ -313,7 +314,7 @@ async fn cluster_bootstrapped_on_version_1_serves_first_request<E: Engine>() {
 async fn versioned_command_without_cluster_times_out<E: Engine>() {
     let members = Members::new();
     let alone = members.second::<E>(1);
-    let answer = alone.propose(add_urgent("a")).await;
-    assert!(matches!(answer, Err(Error::NoLeader { .. })), "{answer:?}");
+    let response = alone.propose(add_urgent("a")).await;
+    assert!(matches!(response, Err(Error::NoLeader { .. })), "{response:?}");
     alone.shutdown().await;
 }

@@ -45,7 +45,7 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
     match timeout(Duration::from_secs(60), node.propose(command)).await.expect("an answer") {
         Err(Error::Refused { reason }) => reason,
         Err(other) => panic!("another error: {other}"),
-        Ok(_) => panic!("it was taken"),
+        Ok(_) => panic!("the command was accepted"),
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Eng
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(Duration::from_secs(60), known).await.expect("all know it now");
+    timeout(Duration::from_secs(60), known).await.expect("all members know the command");
     assert!(three.read(|jobs| jobs.waiting.len()).await.unwrap() >= 5);
     stop([one, two, three]).await;
 }

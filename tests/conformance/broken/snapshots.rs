@@ -31,9 +31,13 @@ struct Finished {
     bytes: Bytes,
 }
 
-/// The newest finished snapshot, and the last partially received snapshot.
+/// The snapshots on a disk.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct StoredSnapshots(Option<Arc<Finished>>, Option<(IncomingSnapshot, BytesMut)>);
+pub(crate) struct StoredSnapshots {
+    newest: Option<Arc<Finished>>,
+    /// The last partially received snapshot.
+    partial: Option<(IncomingSnapshot, BytesMut)>,
+}
 
 impl StoredSnapshots {
     pub(crate) fn open(disk: &SharedDisk, flaw: SnapshotFlaw) -> Box<dyn SnapshotStorage> {
@@ -41,9 +45,9 @@ impl StoredSnapshots {
     }
 
     fn put(&mut self, snapshot: Finished, flaw: SnapshotFlaw) {
-        let newer = self.0.as_ref().is_none_or(|old| old.mark.index <= snapshot.mark.index);
+        let newer = self.newest.as_ref().is_none_or(|old| old.mark.index <= snapshot.mark.index);
         if newer || flaw == SnapshotFlaw::LastFinishedWins {
-            self.0 = Some(Arc::new(snapshot));
+            self.newest = Some(Arc::new(snapshot));
         }
     }
 }
@@ -57,21 +61,22 @@ struct OpenSnapshots {
 impl SnapshotStorage for OpenSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let (disk, mark) = (self.disk.clone(), mark.clone());
-        Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes: BytesMut::new(), delivery: None }))
+        Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes: BytesMut::new(), incoming: None }))
     }
 
-    async fn receive(&self, delivery: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let part = lock(&self.disk).stored_snapshots.1.clone();
-        let alike = |part: &IncomingSnapshot| {
-            *part == *delivery || self.flaw == SnapshotFlaw::MixesDisks && part.mark == delivery.mark
+    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+        let part = lock(&self.disk).stored_snapshots.partial.clone();
+        let is_same_transfer = |part: &IncomingSnapshot| {
+            *part == *incoming || self.flaw == SnapshotFlaw::MixesDisks && part.mark == incoming.mark
         };
-        let bytes = part.filter(|(part, _)| alike(part)).map(|(_, bytes)| bytes).unwrap_or_default();
-        let (disk, mark, delivery) = (self.disk.clone(), delivery.mark.clone(), Some(delivery.clone()));
-        Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes, delivery }))
+        let bytes =
+            part.filter(|(part, _)| is_same_transfer(part)).map(|(_, bytes)| bytes).unwrap_or_default();
+        let (disk, mark, incoming) = (self.disk.clone(), incoming.mark.clone(), Some(incoming.clone()));
+        Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes, incoming }))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let newest = lock(&self.disk).stored_snapshots.0.clone();
+        let newest = lock(&self.disk).stored_snapshots.newest.clone();
         let read = |finished| Reading { disk: self.disk.clone(), flaw: self.flaw, finished };
         Ok(newest.map(|finished| Box::new(read(finished)) as Box<dyn SnapshotReader>))
     }
@@ -83,7 +88,7 @@ struct Writing {
     mark: SnapshotMark,
     bytes: BytesMut,
     /// The identity of the transfer, if the snapshot comes from another node.
-    delivery: Option<IncomingSnapshot>,
+    incoming: Option<IncomingSnapshot>,
 }
 
 #[async_trait]
@@ -94,8 +99,8 @@ impl SnapshotWriter for Writing {
 
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
         self.bytes.extend_from_slice(&chunk);
-        if let Some(delivery) = &self.delivery {
-            lock(&self.disk).stored_snapshots.1 = Some((delivery.clone(), self.bytes.clone()));
+        if let Some(incoming) = &self.incoming {
+            lock(&self.disk).stored_snapshots.partial = Some((incoming.clone(), self.bytes.clone()));
         }
         if self.flaw == SnapshotFlaw::ShowsUnfinished {
             let part = Finished { mark: self.mark.clone(), bytes: self.bytes.clone().freeze() };
@@ -130,7 +135,7 @@ impl SnapshotReader for Reading {
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let newest = lock(&self.disk)
             .stored_snapshots
-            .0
+            .newest
             .clone()
             .filter(|_| self.flaw == SnapshotFlaw::PullsFromReaders);
         let bytes = &newest.as_ref().unwrap_or(&self.finished).bytes;

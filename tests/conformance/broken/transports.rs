@@ -41,7 +41,7 @@ struct Flawed {
     inner: LocalTransport,
     flaw: Flaw,
     arrivals: u64,
-    held: VecDeque<TransportEvent>,
+    delayed: VecDeque<TransportEvent>,
 }
 
 impl Transport for Flawed {
@@ -63,7 +63,7 @@ impl Transport for Flawed {
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
-        if let Some(arrival) = self.held.pop_front() {
+        if let Some(arrival) = self.delayed.pop_front() {
             return Poll::Ready(arrival);
         }
         let arrival = std::task::ready!(self.inner.poll_arrival(cx));
@@ -86,7 +86,7 @@ impl Transport for Flawed {
             Flaw::Loses if self.arrivals % 10 == 9 => return self.poll_arrival(cx),
             Flaw::Reorders if self.arrivals % 10 == 9 => {
                 if let Poll::Ready(next) = self.inner.poll_arrival(cx) {
-                    self.held.push_back(TransportEvent::Frame { from, frame });
+                    self.delayed.push_back(TransportEvent::Frame { from, frame });
                     return Poll::Ready(next);
                 }
             }
@@ -116,7 +116,7 @@ async fn flawed_transports_are_rejected_with_promise() {
         (Flaw::AcceptsUnknownPeers, "Transport::send (a frame for an unknown peer is refused)"),
     ];
     for (flaw, promise) in flaws {
-        let flawed = |inner| Flawed { inner, flaw, arrivals: 0, held: VecDeque::new() };
+        let flawed = |inner| Flawed { inner, flaw, arrivals: 0, delayed: VecDeque::new() };
         let found = transport::all(async || {
             let network = LocalNetwork::new();
             [1, 2, 3].map(|node| flawed(network.transport(node)))

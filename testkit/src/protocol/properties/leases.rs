@@ -32,11 +32,11 @@ pub fn lease_expires_after_election_timeout_minus_drift<S: Subject>() {
     cluster.advance(1, timing().election_timeout_min * 899 / 1000);
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
     cluster.advance(1, timing().election_timeout_min / 1000);
-    assert_eq!(cluster.lease_read(1, 2), None, "it is a read like any other now");
+    assert_eq!(cluster.lease_read(1, 2), None, "the lease has expired, so the read needs a quorum");
     cluster.settle();
     assert_eq!(cluster.answer(1, 2), Some(Ok(1)));
     cluster.run(Duration::from_secs(5));
-    assert_eq!(cluster.lease_read(1, 3), Some(Ok(1)), "heartbeats renew it");
+    assert_eq!(cluster.lease_read(1, 3), Some(Ok(1)), "heartbeats renew the lease");
 }
 
 /// Checks that a late heartbeat response does not extend the lease, which starts when the heartbeat is sent (tikv#964, jraft#24).

@@ -13,12 +13,12 @@ pub fn star_topology_has_stable_leader<S: Subject>() {
         for mut cluster in Members::<S>::many(count) {
             cluster.elect(2);
             let star = Links::star(1, 2..=count);
-            let (leader, took) = cluster.until_committed(&star).expect("someone leads");
+            let (leader, took) = cluster.until_committed(&star).expect("there is a leader");
             println!("engine {}, quorum loss, {count}: {leader} leads after {took:?}", S::Engine::NAME);
             assert_eq!(leader, if count == 3 { 2 } else { 1 }, "of five, only the hub reaches three");
             let soon = took <= timing().heartbeat;
             assert!(if count == 3 { soon } else { two_timeouts().contains(&took) }, "{took:?}");
-            assert!(leader == 2 || cluster.role(2) != Role::Leader, "without a quorum it does not stay one");
+            assert!(leader == 2 || cluster.role(2) != Role::Leader, "a leader without a quorum steps down");
             cluster.assert_stays(&star, leader);
         }
     }
@@ -31,7 +31,7 @@ pub fn chain_topology_has_stable_leader<S: Subject>() {
         for mut cluster in Members::<S>::many(count) {
             cluster.elect(1);
             let chain = Links::chain(count);
-            let (leader, took) = cluster.until_committed(&chain).expect("someone leads");
+            let (leader, took) = cluster.until_committed(&chain).expect("there is a leader");
             println!("engine {}, chained, {count}: {leader} leads after {took:?}", S::Engine::NAME);
             assert_eq!(leader, if count == 3 { 1 } else { 4 });
             let soon = took <= timing().heartbeat;

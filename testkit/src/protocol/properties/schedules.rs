@@ -81,7 +81,7 @@ struct Stats {
 }
 
 impl<E: Engine> Schedule<E> {
-    fn new(seed: u64, odds: Odds, draw: impl Fn(Plan) -> E::Options) -> Self {
+    fn new(seed: u64, odds: Odds, draw_options: impl Fn(Plan) -> E::Options) -> Self {
         let voters = [1, 2, 3, 3, 4, 5, 5][seed as usize % 7];
         let last = voters + seed / 7 % 2;
         let initial_members = Membership::new((1..=voters).map(NodeId), [], (voters + 1..=last).map(NodeId));
@@ -89,7 +89,8 @@ impl<E: Engine> Schedule<E> {
         let joining = if E::CAPABILITIES.membership_change { seed % 3 } else { 0 };
         let leases = E::CAPABILITIES.leader && seed % 4 == 1;
         let plan = Plan { seed, voters: Some(voters).filter(|_| joining == 0), leases, odds };
-        let mut cluster = Cluster::with_options(initial_members.expect("a few members"), draw(plan), seed);
+        let mut cluster =
+            Cluster::with_options(initial_members.expect("a few members"), draw_options(plan), seed);
         cluster.limits = FlowLimits {
             inflight_frames_max: 1 + seed as usize % 4,
             inflight_bytes_max: 300 + 100 * (seed as usize % 5),
@@ -114,7 +115,7 @@ impl<E: Engine> Schedule<E> {
     }
 
     /// Collects the members' outcomes for `check_outcomes`, and checks the responses to reads.
-    fn collect(&mut self) {
+    fn collect_outcomes(&mut self) {
         let seed = self.plan.seed;
         for (id, member) in &mut self.cluster.members {
             assert_eq!(member.fatal, None, "seed {seed}: node {id}");
@@ -129,9 +130,9 @@ impl<E: Engine> Schedule<E> {
                     (None, _) => drop(self.refused.insert(proposal)),
                 }
             }
-            for (read, answer) in member.reads.drain(..) {
+            for (read, response) in member.reads.drain(..) {
                 let floor = self.read_index_bounds.remove(&(*id, read.0)).expect("a read is answered once");
-                if let Ok(index) = answer {
+                if let Ok(index) = response {
                     self.stats.reads += 1;
                     assert!(index >= floor, "seed {seed}: node {id} reads at {index}, below {floor}");
                 }
@@ -153,10 +154,10 @@ impl<E: Engine> Schedule<E> {
             self.cluster.run(Duration::from_secs(1));
             for from in self.cluster.ids() {
                 for to in std::mem::take(&mut self.cluster.member_mut(from).snapshots_needed) {
-                    self.bring_snapshot(from, to);
+                    self.deliver_snapshot(from, to);
                 }
             }
-            self.collect();
+            self.collect_outcomes();
             if self.has_converged() {
                 break;
             }
@@ -166,7 +167,7 @@ impl<E: Engine> Schedule<E> {
         self.read_index_bounds.insert((leader, u64::MAX), self.highest_commit());
         self.cluster.read(leader, u64::MAX);
         self.cluster.run(timing().heartbeat * 5);
-        self.collect();
+        self.collect_outcomes();
         let statuses = self.cluster.ids().into_iter().map(|id| self.cluster.engine(id).standing());
         let statuses: Vec<_> = statuses.collect();
         assert!(self.has_converged(), "seed {}: the logs do not converge: {statuses:?}", self.plan.seed);
@@ -202,16 +203,23 @@ impl<E: Engine> Schedule<E> {
         let given_up = members().map(|member| member.given_up).max().unwrap_or_default();
         let newest = settled().map(|(generation, _)| *generation).max().unwrap_or_default().max(given_up);
         let commands = committed.values().filter(|entry| entry.kind == EntryKind::Commands);
-        let mut named = BTreeSet::new();
+        let mut committed_proposals = BTreeSet::new();
         for entry in commands {
-            assert!(named.insert(entry.proposal), "seed {seed}: {:?} is committed twice", entry.proposal);
+            assert!(
+                committed_proposals.insert(entry.proposal),
+                "seed {seed}: {:?} is committed twice",
+                entry.proposal
+            );
         }
         for (proposal, generation) in &self.accepted {
             let is_over = *generation < newest || self.forgotten.contains(proposal);
-            assert!(named.contains(proposal) || is_over, "seed {seed}: {proposal:?} is left hanging");
+            assert!(
+                committed_proposals.contains(proposal) || is_over,
+                "seed {seed}: {proposal:?} is left hanging"
+            );
         }
-        let refused = self.refused.intersection(&named).next();
-        assert_eq!(refused, None, "seed {seed}: it was refused, and is committed");
+        let refused = self.refused.intersection(&committed_proposals).next();
+        assert_eq!(refused, None, "seed {seed}: a refused proposal is committed");
         for (generation, commit) in settled() {
             let mut later = committed.range(commit.next()..);
             let keeps = later.all(|(_, entry)| entry.generation >= *generation);
@@ -233,11 +241,11 @@ fn is_joint(entry: &Entry) -> bool {
         && Membership::decode(&entry.body).is_ok_and(|membership| membership.is_joint())
 }
 
-/// Runs all random schedules, and panics if a check fails. `draw` returns the engine options for each schedule.
-pub fn check_all_properties<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Options) {
+/// Runs all random schedules, and panics if a check fails. `draw_options` returns the engine options for each schedule.
+pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -> E::Options) {
     let mut total = Stats::default();
     for seed in seeds_or(SEEDS) {
-        let mut schedule = Schedule::<E>::new(seed, odds, &draw);
+        let mut schedule = Schedule::<E>::new(seed, odds, &draw_options);
         for _ in 0..MOVES {
             schedule.advance();
         }
@@ -257,12 +265,12 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw: impl Fn(Plan) -> E::Opt
         total.joint_memberships += cluster.committed.values().filter(|entry| is_joint(entry)).count();
     }
     println!("engine {}, seeds {:?}: {total:?}", E::NAME, seeds_or(SEEDS));
-    let can = E::CAPABILITIES;
+    let capabilities = E::CAPABILITIES;
     assert!(total.crashes > 0 && total.cuts > 0 && total.rounds > 0, "{total:?}");
     assert!(total.committed > 0 && total.reads > 0 && total.snapshots_restored > 0, "{total:?}");
-    assert!(!can.leader || total.reads_from_leases > 0, "{total:?}");
-    assert!(!can.leadership_transfer || total.admin_requests_done > 0, "{total:?}");
-    assert!(!can.membership_change || total.joint_memberships > 0, "{total:?}");
+    assert!(!capabilities.leader || total.reads_from_leases > 0, "{total:?}");
+    assert!(!capabilities.leadership_transfer || total.admin_requests_done > 0, "{total:?}");
+    assert!(!capabilities.membership_change || total.joint_memberships > 0, "{total:?}");
 }
 
 // Released names.

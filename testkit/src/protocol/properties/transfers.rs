@@ -40,14 +40,14 @@ pub fn transfers_under_load_lose_no_write<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     let mut accepted = Vec::new();
     for turn in 0..100 {
-        let leader = cluster.leader().expect("someone leads");
+        let leader = cluster.leader().expect("there is a leader");
         let next = leader % 3 + 1;
         accepted.push((leader, cluster.propose(leader)));
         let transfer = cluster.transfer(leader, Some(next));
         let refused = cluster.propose(leader);
         assert_eq!(cluster.outcomes(leader, refused), [Outcome::Refused(Refusal::NotLeader)]);
         cluster.settle();
-        assert!(cluster.is_completed(leader, transfer), "turn {turn}");
+        assert!(cluster.is_completed(leader, transfer), "transfer {turn}");
         assert_eq!(cluster.leader(), Some(next));
     }
     for (leader, proposal) in accepted {
@@ -64,7 +64,7 @@ pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
     let refused = cluster.transfer(1, Some(9));
     assert!(cluster.refusal(1, refused).contains("only a voter can lead"));
     let itself = cluster.transfer(1, Some(1));
-    assert!(cluster.is_completed(1, itself), "it leads already");
+    assert!(cluster.is_completed(1, itself), "the target is already the leader");
     let first = cluster.transfer(1, Some(2));
     let second = cluster.transfer(1, Some(3));
     assert!(cluster.refusal(1, second).contains("another leadership transfer is in progress"));
@@ -87,7 +87,7 @@ pub fn transfer_to_lagging_target_replicates_first<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write_without(1, 20, &[3]);
     let transfer = cluster.transfer(1, Some(3));
-    assert!(!cluster.packets.iter().any(is::<S>(Kind::TakeOver)), "its log is not complete");
+    assert!(!cluster.packets.iter().any(is::<S>(Kind::TakeOver)), "the target's log is not complete yet");
     cluster.run(timing().heartbeat * 4);
     assert_eq!((cluster.leader(), cluster.commit(3)), (Some(3), cluster.last(1)));
     assert!(cluster.is_completed(1, transfer));

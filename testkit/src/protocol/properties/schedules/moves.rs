@@ -72,7 +72,7 @@ impl<E: Engine> Schedule<E> {
                 self.cluster.step(id, event);
             }
         }
-        self.collect();
+        self.collect_outcomes();
     }
 
     fn deliver_something(&mut self) {
@@ -138,8 +138,8 @@ impl<E: Engine> Schedule<E> {
     }
 
     fn crash(&mut self, id: u64) {
-        self.collect(); // outcomes from before the crash stay valid
-        self.forget(id);
+        self.collect_outcomes(); // outcomes from before the crash stay valid
+        self.mark_outcomes_unknown(id);
         self.stats.crashes += u64::from(self.cluster.is_up(id));
         self.cluster.crash(id);
         self.read_index_bounds.retain(|(member, _), _| *member != id);
@@ -149,9 +149,9 @@ impl<E: Engine> Schedule<E> {
     }
 
     /// Marks the member's accepted proposals as unknown. A leaderless engine completes them only while their member remembers them.
-    fn forget(&mut self, id: u64) {
-        let theirs = self.accepted.keys().filter(|proposal| proposal.node == NodeId(id));
-        self.forgotten.extend(theirs.filter(|_| !E::CAPABILITIES.leader));
+    fn mark_outcomes_unknown(&mut self, id: u64) {
+        let member_proposals = self.accepted.keys().filter(|proposal| proposal.node == NodeId(id));
+        self.forgotten.extend(member_proposals.filter(|_| !E::CAPABILITIES.leader));
     }
 
     fn begin_read(&mut self) {
@@ -159,7 +159,7 @@ impl<E: Engine> Schedule<E> {
         self.reads += 1;
         self.read_index_bounds.insert((id, self.reads), self.highest_commit());
         if self.plan.leases {
-            let at_once = self.cluster.lease_read(id, self.reads).is_some_and(|answer| answer.is_ok());
+            let at_once = self.cluster.lease_read(id, self.reads).is_some_and(|response| response.is_ok());
             self.stats.reads_from_leases += u64::from(at_once && self.cluster.ids().len() > 1);
         } else {
             self.cluster.read(id, self.reads);
@@ -199,16 +199,16 @@ impl<E: Engine> Schedule<E> {
         if self.random.one_in(3) || !self.cluster.is_up(to) {
             self.cluster.step(from, Event::SnapshotSent { to: NodeId(to), upto: None });
         } else {
-            self.bring_snapshot(from, to);
+            self.deliver_snapshot(from, to);
         }
     }
 
-    pub(super) fn bring_snapshot(&mut self, from: u64, to: u64) {
-        self.collect();
+    pub(super) fn deliver_snapshot(&mut self, from: u64, to: u64) {
+        self.collect_outcomes();
         self.cluster.carry_snapshot(from, to);
         if self.cluster.member_mut(to).restored.take().is_some() {
             self.stats.snapshots_restored += 1;
-            self.forget(to);
+            self.mark_outcomes_unknown(to);
         }
     }
 
