@@ -42,7 +42,7 @@ impl Queryable for Counter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let words: Vec<String> = args().skip(1).collect();
-    let [cluster, id, how @ ..] = &words[..] else {
+    let [cluster, id, mode @ ..] = &words[..] else {
         return Err("usage: service CLUSTER ID [join | restore OLD]".into());
     };
     let (id, first_port): (u64, u64) = (id.parse()?, var("PORT").map_or(Ok(7000), |port| port.parse())?);
@@ -52,19 +52,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .secret(Permission::Write, Secret::from_file("service.secret")?)
         .secret(Permission::Administer, Secret::from_file("operator.secret")?);
     // Keep this secret from clients: with it they could pose as a member and write anything.
-    let members = Secret::from_file("members.secret")?;
+    let peer_secret = Secret::from_file("members.secret")?;
     let password = PagePassword::from_file("page.secret")?;
     let log = || FileLog::open(format!("{cluster}/{id}"));
     let mut state = Counter::default();
-    if let [_, old] = how {
+    if let [_, old_cluster] = mode {
         let listener = RestoreListener::open(clients(id), cluster, access.clone()).await?;
-        state = listener.begin::<Raft, _, _>(old, [1, 2, 3], id, log, Counter::default).await;
+        state = listener.begin::<Raft, _, _>(old_cluster, [1, 2, 3], id, log, Counter::default).await;
     }
     let builder = Node::builder(cluster, id, [1, 2, 3], state)
         .engine::<Raft>()
         .storage(log()?)
-        .transport(Tcp::bind(id, &[1, 2, 3, 4, 5].map(|id| (id, peers(id)))).await?.with_secret(members));
-    let node = if how == ["join"] { builder.join().start()? } else { builder.start()? };
+        .transport(Tcp::bind(id, &[1, 2, 3, 4, 5].map(|id| (id, peers(id)))).await?.with_secret(peer_secret));
+    let node = if mode == ["join"] { builder.join().start()? } else { builder.start()? };
     let _listener =
         ClientListenerConfig::default().open_with_access(clients(id), node.clone(), access).await?;
     let page = StatusPageConfig::default().admin_command(Some("quorate".to_owned()));

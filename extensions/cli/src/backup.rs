@@ -37,18 +37,18 @@ pub(crate) async fn write(
     // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
     let interrupted =
         interruption().map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
-    let (unfinished, part) = target::create_temporary(&destination).map_err(write_error)?;
+    let (temporary_file, temporary_path) = target::create_temporary(&destination).map_err(write_error)?;
     let bar = spinner("the node takes a snapshot");
     let (to, from) = duplex(paced::PIECE_BYTES);
     let to = WithProgress { inner: to, bar: bar.clone() };
-    let begun = |info: &BackupInfo| {
+    let on_start = |info: &BackupInfo| {
         bar.set_style(bytes_style());
         bar.set_length(info.state_bytes);
         bar.reset();
     };
     let writing = async {
-        let storing = paced::store(from, File::from_std(unfinished));
-        let (info, stored) = join(admin.backup_with(to, is_local, begun), storing).await;
+        let storing = paced::store(from, File::from_std(temporary_file));
+        let (info, stored) = join(admin.backup_with(to, is_local, on_start), storing).await;
         // Report a disk error first, because the client sees it only as a broken pipe.
         stored.map_err(write_error)?;
         info.map_err(|error| match error {
@@ -64,7 +64,7 @@ pub(crate) async fn write(
     };
     // Check again: a file may have appeared at the destination meanwhile.
     let destination = target::resolve(file, overwrite)?;
-    part.persist(&destination).map_err(|error| write_error(error.error))?;
+    temporary_path.persist(&destination).map_err(|error| write_error(error.error))?;
     if let Ok(directory) = File::open(target::directory(&destination)).await {
         // Makes the rename durable, if the file system and the directory's permissions allow it. The backup is in place in any case.
         let _ = directory.sync_all().await;
@@ -74,13 +74,13 @@ pub(crate) async fn write(
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
 fn interruption() -> io::Result<impl Future<Output = ()>> {
-    let (mut pressed, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let mut closed = signal(SignalKind::hangup())?;
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut hangup = signal(SignalKind::hangup())?;
     Ok(async move {
         tokio::select! {
-            _ = pressed.recv() => {}
+            _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
-            _ = closed.recv() => {}
+            _ = hangup.recv() => {}
         }
     })
 }
@@ -112,24 +112,25 @@ pub(crate) async fn restore(
     // Verify the backup before sending anything.
     let info = read(&mut from, file).await?;
     check_that_all_wait(nodes, file).await?;
-    let mut left = nodes;
-    while let [(endpoint, node), others @ ..] = left {
+    let mut remaining = nodes;
+    while let [(endpoint, node), others @ ..] = remaining {
         if let Err(failure) = send(&mut from, node).await {
-            let begun = &nodes[..nodes.len() - left.len()];
+            let restored = &nodes[..nodes.len() - remaining.len()];
             let problem = format!("node at {endpoint}: {}", failure.text);
-            if begun.is_empty() {
+            if restored.is_empty() {
                 return Err(Failure { text: problem, ..failure });
             }
-            let (begun, rest) = (list(begun), command(file, &list(left)));
+            let (restored, retry_command) =
+                (join_endpoints(restored), restore_command(file, &join_endpoints(remaining)));
             return Err(Failure::after_change(format!(
-                "{problem}\nThese have begun with the backup, and keep it: {begun}. Once the node at {endpoint} waits for a backup again: {rest}"
+                "{problem}\nThese have begun with the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
             )));
         }
         if !options.json {
             print(&format!("The node at {} has begun with the backup.\n", printable(endpoint)))
                 .map_err(Failure::after_change)?;
         }
-        left = others;
+        remaining = others;
     }
     show(&info, file, None, options).map_err(Failure::after_change)
 }
@@ -142,11 +143,11 @@ async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), F
 
 /// Checks that every node waits for a backup, so that no node restores while another cannot. Retries while new nodes open their ports.
 async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
-    let (bar, until) = (spinner("the nodes open their ports"), Instant::now() + STARTUP_TIMEOUT);
+    let (bar, deadline) = (spinner("the nodes open their ports"), Instant::now() + STARTUP_TIMEOUT);
     let responses = nodes.iter().map(async |(_, node)| {
         loop {
             match node.awaits_backup().await {
-                Err(error) if error.is_unreachable() && Instant::now() < until => sleep(TICK).await,
+                Err(error) if error.is_unreachable() && Instant::now() < deadline => sleep(TICK).await,
                 response => return response,
             }
         }
@@ -165,12 +166,12 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
         }
     }
     if !running.is_empty() {
-        let done = match &waiting[..] {
-            [] => "they need no other".to_owned(),
-            waiting => format!("continue with the others: {}", command(file, &waiting.join(","))),
+        let advice = match &waiting[..] {
+            [] => "they need no other backup".to_owned(),
+            waiting => format!("continue with the others: {}", restore_command(file, &waiting.join(","))),
         };
         problems.push(format!(
-            "these nodes run already: {}. If they have begun with this backup, {done}. If not, name nodes that wait for one",
+            "these nodes run already: {}. If they have begun with this backup, {advice}. If not, name nodes that wait for a backup",
             running.join(",")
         ));
     }
@@ -181,11 +182,11 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
     Err(problems.join("\n"))
 }
 
-fn list(nodes: &[(&str, AdminClient)]) -> String {
+fn join_endpoints(nodes: &[(&str, AdminClient)]) -> String {
     nodes.iter().map(|(endpoint, _)| *endpoint).collect::<Vec<_>>().join(",")
 }
 
-fn command(file: &Path, endpoints: &str) -> String {
+fn restore_command(file: &Path, endpoints: &str) -> String {
     format!("quorate restore {} --endpoint {endpoints}", file.display())
 }
 

@@ -19,7 +19,7 @@ use crate::text::{number, printable};
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Executes the change that `options.command` requests, and prints the result.
-pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), Failure> {
+pub(crate) async fn execute(admin: &AdminClient, options: &Options) -> Result<(), Failure> {
     let done = match &options.command {
         Command::Add { id, address, learner } => {
             admin.add_learner(*id, address).await.map_err(Failure::of_change)?;
@@ -51,9 +51,9 @@ pub(crate) async fn make(admin: &AdminClient, options: &Options) -> Result<(), F
             let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
             removed.map_err(Failure::of_change)?;
             // The node's host may run other groups, so it must not be shut down.
-            let rest =
+            let advice =
                 if options.group.is_some() { "Remove its replica from its host." } else { "Shut it down." };
-            format!("Node {id} is no longer a member. {rest}")
+            format!("Node {id} is no longer a member. {advice}")
         }
         Command::Address { id, address } => {
             admin.set_address(*id, address).await.map_err(Failure::of_change)?;
@@ -92,12 +92,12 @@ fn removal_warning(
     forced: bool,
     unreachable_nodes: &[NodeId],
 ) -> Option<String> {
-    let left: Vec<&NodeId> = members.voters().iter().filter(|voter| **voter != id).collect();
-    if !members.is_voter(id) || left.is_empty() {
+    let remaining: Vec<&NodeId> = members.voters().iter().filter(|voter| **voter != id).collect();
+    if !members.is_voter(id) || remaining.is_empty() {
         return None; // the cluster refuses to remove its last voter
     }
     let (count, reachable) =
-        (left.len(), left.iter().filter(|voter| !unreachable_nodes.contains(voter)).count());
+        (remaining.len(), remaining.iter().filter(|voter| !unreachable_nodes.contains(voter)).count());
     if forced {
         return Some(format!(
             "Until a majority of the {count} remaining voters answers, the cluster will serve nothing."

@@ -39,7 +39,7 @@ impl Credentials {
     }
 
     fn tls(&self) -> Result<Option<ClientTls>, String> {
-        let shown = |error: TransportError| error.to_string();
+        let to_message = |error: TransportError| error.to_string();
         let Some(authority) = &self.tls_ca else {
             return match (&self.tls_cert, &self.tls_key, &self.tls_server_name) {
                 (None, None, None) => Ok(None),
@@ -48,9 +48,9 @@ impl Credentials {
                 }
             };
         };
-        let mut tls = ClientTls::from_file(authority).map_err(shown)?;
+        let mut tls = ClientTls::from_file(authority).map_err(to_message)?;
         tls = match (&self.tls_cert, &self.tls_key) {
-            (Some(certificate), Some(key)) => tls.certificate(certificate, key).map_err(shown)?,
+            (Some(certificate), Some(key)) => tls.certificate(certificate, key).map_err(to_message)?,
             (None, None) => tls,
             _ => {
                 return Err(
@@ -59,7 +59,7 @@ impl Credentials {
             }
         };
         match &self.tls_server_name {
-            Some(name) => tls.server_name(name).map(Some).map_err(shown),
+            Some(name) => tls.server_name(name).map(Some).map_err(to_message),
             None => Ok(Some(tls)),
         }
     }

@@ -30,7 +30,7 @@ pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), St
     if options.json {
         return Ok(());
     }
-    let mut text = list(hosts);
+    let mut text = groups_table(hosts);
     if !errors.is_empty() {
         text.push('\n');
     }
@@ -44,7 +44,7 @@ fn role(status: &GroupStatus) -> &'static str {
 }
 
 /// Returns a table with a row per group and a column per responding host. Leader, term and index come from the most up-to-date replica.
-fn list(hosts: &[HostGroups<'_>]) -> String {
+fn groups_table(hosts: &[HostGroups<'_>]) -> String {
     let responses: Vec<_> =
         hosts.iter().filter_map(|(endpoint, list)| Some((*endpoint, list.as_ref().ok()?))).collect();
     let mut groups: BTreeMap<GroupId, Vec<Option<&GroupStatus>>> = BTreeMap::new();
@@ -58,12 +58,12 @@ fn list(hosts: &[HostGroups<'_>]) -> String {
     let mut rows = vec![heading.map(printable).collect::<Vec<_>>()];
     for (group, replicas) in groups {
         let served = replicas.iter().flatten().filter(|status| status.role.is_some());
-        let best = served
+        let newest = served
             .max_by_key(|status| (!status.has_stopped, status.term, status.leader.is_some(), status.applied));
         let figures = [
-            best.and_then(|best| best.leader).map(|leader| leader.to_string()),
-            best.map(|best| number(best.term)),
-            best.map(|best| number(best.applied.0)),
+            newest.and_then(|newest| newest.leader).map(|leader| leader.to_string()),
+            newest.map(|newest| number(newest.term)),
+            newest.map(|newest| number(newest.applied.0)),
         ];
         let roles = replicas.iter().map(|status| status.map(|status| role(status).to_owned()));
         let cells = [Some(group.to_string())].into_iter().chain(roles).chain(figures);

@@ -127,7 +127,7 @@ async fn run(options: &Options) -> Result<(), Failure> {
             let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
             backup::restore(&nodes, file, options).await
         }
-        _ => change::make(&admin, options).await,
+        _ => change::execute(&admin, options).await,
     }
 }
 
@@ -136,7 +136,7 @@ fn show_members(members: &Membership, options: &Options) -> Result<(), String> {
         return print(&format!("{}\n", members_json(members, options)));
     }
     let heading = options.group.map_or_else(String::new, |group| format!("Group {group}:\n"));
-    print(&(heading + &status::list(members)))
+    print(&(heading + &status::membership_table(members)))
 }
 
 fn members_json(members: &Membership, options: &Options) -> serde_json::Value {

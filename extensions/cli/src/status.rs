@@ -33,20 +33,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Queries each node's status, cluster ID and readiness.
 pub(crate) async fn query<'a>(nodes: &'a [(&'a str, AdminClient)]) -> Vec<NodeReport<'a>> {
     let query = nodes.iter().map(async |(endpoint, node)| {
-        let begun = Instant::now();
-        let read = async { (timeout(READ_TIMEOUT, node.members()).await, begun.elapsed()) };
-        let (mut statuses, mut ids, (read, took)) = join3(node.statuses(), node.cluster_ids(), read).await;
+        let start = Instant::now();
+        let read = async { (timeout(READ_TIMEOUT, node.members()).await, start.elapsed()) };
+        let (mut statuses, mut ids, (read, latency)) = join3(node.statuses(), node.cluster_ids(), read).await;
         let cluster_id = ids.pop().and_then(|(_, id)| id.ok().flatten());
-        let missing = || Err(Error::Refused { reason: "it has no status".to_owned() });
+        let missing = || Err(Error::Refused { reason: "the node returned no status".to_owned() });
         let status = statuses.pop().map_or_else(missing, |(_, status)| status);
-        let why = status.as_ref().ok().and_then(|status| {
+        let cause = status.as_ref().ok().and_then(|status| {
             let stopped = || Some(format!("the node has stopped: {}", status.stopped.as_ref()?));
             status.why_no_leader().or_else(stopped)
         });
         let readiness = match read {
-            Ok(Ok(_)) => Ok(took),
-            Ok(Err(error)) => Err(why.unwrap_or_else(|| error.to_string())),
-            Err(_) => Err(why.unwrap_or_else(|| format!("a read takes longer than {READ_TIMEOUT:?}"))),
+            Ok(Ok(_)) => Ok(latency),
+            Ok(Err(error)) => Err(cause.unwrap_or_else(|| error.to_string())),
+            Err(_) => Err(cause.unwrap_or_else(|| format!("a read takes longer than {READ_TIMEOUT:?}"))),
         };
         NodeReport { endpoint, status, cluster_id, readiness }
     });
@@ -86,8 +86,8 @@ pub(crate) fn show(reports: &[NodeReport<'_>], options: &Options) -> Result<(), 
         errors.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
         print(&text)?;
     }
-    let whole = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
-    readiness.as_ref().map(drop).map_err(|reason| format!("{whole} does not serve: {reason}"))
+    let subject = options.group.map_or_else(|| "the cluster".to_owned(), |group| format!("group {group}"));
+    readiness.as_ref().map(drop).map_err(|reason| format!("{subject} does not serve: {reason}"))
 }
 
 /// Formats the cluster IDs that the nodes reported. If the IDs differ, each ID is followed by its endpoints.
@@ -124,31 +124,31 @@ fn describe(
     cluster_ids: Option<String>,
     program: &str,
 ) -> String {
-    let Some((best, _)) = responses.first() else { return String::new() };
-    let (mut found, mut known) = (Vec::new(), BTreeSet::new());
+    let Some((authoritative, _)) = responses.first() else { return String::new() };
+    let (mut all_problems, mut seen_texts) = (Vec::new(), BTreeSet::new());
     for (status, readiness) in responses {
         for mut problem in problems(status, readiness, Some(program)) {
-            if known.insert(problem.text.clone()) {
-                if status.node != best.node {
+            if seen_texts.insert(problem.text.clone()) {
+                if status.node != authoritative.node {
                     problem.text = format!("Node {} says: {}", status.node, problem.text);
                 }
-                found.push(problem);
+                all_problems.push(problem);
             }
         }
     }
-    let count = match found.len() {
+    let count = match all_problems.len() {
         0 => "No problems.".to_owned(),
         1 => "1 problem.".to_owned(),
         count => format!("{count} problems."),
     };
-    let mut parts = vec![format!("{} {count}\n", headline(best)), members(best)];
-    parts.extend(found.iter().map(|problem| {
+    let mut parts = vec![format!("{} {count}\n", headline(authoritative)), progress_table(authoritative)];
+    parts.extend(all_problems.iter().map(|problem| {
         let remedy = |remedy: &Remedy| vec![format!("  {}:", remedy.when), printable(&remedy.command)];
         let remedies: Vec<_> = problem.remedies.iter().map(remedy).collect();
         format!("{}\n{}", printable(&problem.text), table(&remedies, 2))
     }));
     parts.extend(cluster_ids);
-    parts.extend(warnings(best));
+    parts.extend(warnings(authoritative));
     parts.join("\n")
 }
 
@@ -172,7 +172,7 @@ fn headline(status: &Status) -> String {
     }
 }
 
-fn members(status: &Status) -> String {
+fn progress_table(status: &Status) -> String {
     let heading = ["NODE", "ADDRESS", "ROLE", "LOG UP TO", "BEHIND"].map(str::to_owned).to_vec();
     let row = |member: Member| {
         let role = if member.connection == Connection::Closed { "out of reach" } else { member.role };
@@ -190,7 +190,7 @@ fn members(status: &Status) -> String {
 }
 
 /// Formats the members as a table.
-pub(crate) fn list(members: &Membership) -> String {
+pub(crate) fn membership_table(members: &Membership) -> String {
     let heading = ["NODE", "ADDRESS", "VOTES"].map(str::to_owned).to_vec();
     let row = |id| {
         let address = members.address(id).filter(|address| !address.is_empty());

@@ -10,7 +10,7 @@ pub(crate) fn resolve(file: &Path, overwrite: bool) -> Result<PathBuf, String> {
     let path = file.display();
     match file.canonicalize() {
         Ok(destination) if !destination.is_file() => {
-            Err(format!("{path} is there already, and no regular file; name another one"))
+            Err(format!("{path} is there already, and no regular file; name another file"))
         }
         Ok(_) if !overwrite => {
             Err(format!("{path} is there already; name another file, or replace it with --overwrite"))

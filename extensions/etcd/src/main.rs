@@ -37,9 +37,9 @@ fn parse_and_run() -> Result<(), String> {
     let (flags, mut members) = match Action::read(arguments, environment)? {
         // A broken pipe, as with `head`, is not an error.
         Action::Text(text) => return io::stdout().write_all(text.as_bytes()).or(Ok(())),
-        Action::Member(flags) => (flags.clone(), vec![Settings::of(&flags)?]),
+        Action::Member(flags) => (flags.clone(), vec![Settings::from_flags(&flags)?]),
         Action::Restore(file, flags) => {
-            let settings = Settings::of(&flags)?;
+            let settings = Settings::from_flags(&flags)?;
             return runtime()?.block_on(restore::restore(&file, &settings));
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
@@ -53,10 +53,11 @@ fn parse_and_run() -> Result<(), String> {
 /// Raises the limit of open files to its maximum, as etcd does, and limits client connections to the descriptors that the members do not need.
 fn limit_connections(members: &mut [Settings]) {
     let files = rlimit::increase_nofile_limit(u64::MAX).ok().and_then(|files| usize::try_from(files).ok());
-    let of_member = files.unwrap_or(usize::MAX) / members.len().max(1);
+    let files_per_member = files.unwrap_or(usize::MAX) / members.len().max(1);
     for member in members {
-        let of_port = of_member.saturating_sub(RESERVED_FILES) / member.ports.len().max(1);
-        member.server.connections_max = of_port.max(CONNECTIONS_MIN).min(member.server.connections_max);
+        let files_per_port = files_per_member.saturating_sub(RESERVED_FILES) / member.ports.len().max(1);
+        member.server.connections_max =
+            files_per_port.max(CONNECTIONS_MIN).min(member.server.connections_max);
     }
 }
 

@@ -38,10 +38,10 @@ pub async fn restore(file: &Path, settings: &Settings) -> Result<(), String> {
 
 async fn import_snapshot(file: &Path, settings: &Settings) -> Result<(), String> {
     let (backup, path) = (settings.data.join(BACKUP), file.display());
-    let of_backup = |error: io::Error| format!("{}: {error}", backup.display());
+    let backup_error = |error: io::Error| format!("{}: {error}", backup.display());
     let snapshot = File::open(file).map_err(|error| format!("{path}: {error}"))?;
     // The file contains password hashes.
-    let out = File::options().write(true).create_new(true).mode(0o600).open(&backup).map_err(of_backup)?;
+    let out = File::options().write(true).create_new(true).mode(0o600).open(&backup).map_err(backup_error)?;
     let warnings =
         snapshot_to_backup(snapshot, &mut BufWriter::new(out)).map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData => format!("{path}: {error}"),
@@ -54,23 +54,24 @@ async fn import_snapshot(file: &Path, settings: &Settings) -> Result<(), String>
         EngineChoice::Paxos => restore_with::<Paxos>(&backup, settings).await,
     };
     restored.map_err(|problem| format!("{path}: {problem}"))?;
-    fs::remove_file(&backup).map_err(of_backup)?;
+    fs::remove_file(&backup).map_err(backup_error)?;
     save_origin(settings)
 }
 
 async fn restore_with<E: Engine>(backup: &Path, settings: &Settings) -> Result<(), String> {
     let open = || async { tokio::fs::File::open(backup).await.map_err(|error| error.to_string()) };
     let message = |error: BackupError| error.to_string();
-    let former = BackupInfo::read(open().await?).await.map_err(message)?.cluster;
+    let old_cluster = BackupInfo::read(open().await?).await.map_err(message)?.cluster;
     let Origin { cluster, id, members, .. } = &settings.origin;
-    if former.as_str() == cluster {
+    if old_cluster.as_str() == cluster {
         return Err(format!(
-            "its cluster was called {cluster}, too; give the new one another --initial-cluster-token, the same on all members"
+            "the snapshot's cluster was also called {cluster}; give the new cluster another --initial-cluster-token, the same on all members"
         ));
     }
     let new = NewCluster { name: cluster.clone(), members: members.iter().map(|(id, _)| *id).collect() };
     let log = FileLog::open(settings.data.join("log")).map_err(|error| error.to_string())?;
     let backup = open().await?;
-    let restored = restore_backup::<E, _>(former.as_str(), backup, &new, (*id, log), State::default()).await;
+    let restored =
+        restore_backup::<E, _>(old_cluster.as_str(), backup, &new, (*id, log), State::default()).await;
     restored.map(drop).map_err(message)
 }

@@ -128,13 +128,13 @@ fn peer_secret(settings: &Settings, listens_at: SocketAddr) -> Result<Option<Sec
         return Secret::from_file(file).map(Some).map_err(|error| format!("--peer-secret-file: {error}"));
     }
     if settings.peer_tls.is_none() && !listens_at.ip().is_loopback() {
-        let open = format!(
+        let warning = format!(
             "any host that reaches {listens_at} can change all data: give --peer-secret-file or --peer-cert-file to all members"
         );
         if settings.tls.as_ref().is_some_and(|files| files.authority.is_some()) {
-            return Err(format!("clients need a certificate, but {open}"));
+            return Err(format!("clients need a certificate, but {warning}"));
         }
-        tracing::warn!("{open}");
+        tracing::warn!("{warning}");
     }
     Ok(None)
 }
@@ -223,7 +223,8 @@ mod tests {
             else {
                 panic!("{flags}")
             };
-            peer_secret(&Settings::of(&flags).unwrap(), at.parse().unwrap()).map(|secret| secret.is_some())
+            peer_secret(&Settings::from_flags(&flags).unwrap(), at.parse().unwrap())
+                .map(|secret| secret.is_some())
         };
         let closed = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --trusted-ca-file=a";
         assert!(secret(closed, "0.0.0.0:2380").unwrap_err().contains("give --peer-secret-file"));

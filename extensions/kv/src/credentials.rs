@@ -167,9 +167,7 @@ impl LoadedCredentials {
             while hangups.recv().await.is_some() {
                 let reloaded = self.reload();
                 if reloaded.is_empty() {
-                    console::print(format_args!(
-                        "node {id}: it has no certificates that could be read again"
-                    ));
+                    console::print(format_args!("node {id}: there are no certificates to reload"));
                 }
                 for (audience, outcome) in reloaded {
                     match outcome {

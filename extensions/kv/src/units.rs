@@ -100,9 +100,9 @@ mod tests {
 
     #[test]
     fn bytes_with_redis_units_parse() {
-        let typed = ["1048576", "1_000", "64k", "64kb", "1MB", "1 MiB", "2g"];
-        let meant = [1 << 20, 1000, 64_000, 64 << 10, 1 << 20, 1 << 20, 2_000_000_000];
-        assert_eq!(typed.map(bytes), meant.map(Ok));
+        let inputs = ["1048576", "1_000", "64k", "64kb", "1MB", "1 MiB", "2g"];
+        let expected_values = [1 << 20, 1000, 64_000, 64 << 10, 1 << 20, 1 << 20, 2_000_000_000];
+        assert_eq!(inputs.map(bytes), expected_values.map(Ok));
         for wrong in ["", "MB", "1.5MB", "-1", "1tb", "99999999999999999999", "99999999999g"] {
             assert!(bytes(wrong).is_err_and(|message| message.contains("such as 1048576 or 1mb")), "{wrong}");
         }
@@ -131,9 +131,9 @@ mod tests {
 
     #[test]
     fn connect_address_bare_port_is_loopback() {
-        let typed = ["6401", ":6401", "localhost:6401", "tcp://10.0.0.1:6401/"];
-        let meant = ["127.0.0.1:6401", "127.0.0.1:6401", "localhost:6401", "10.0.0.1:6401"];
-        assert_eq!(typed.map(connect_address), meant.map(|address| Ok(address.to_owned())));
+        let inputs = ["6401", ":6401", "localhost:6401", "tcp://10.0.0.1:6401/"];
+        let expected_values = ["127.0.0.1:6401", "127.0.0.1:6401", "localhost:6401", "10.0.0.1:6401"];
+        assert_eq!(inputs.map(connect_address), expected_values.map(|address| Ok(address.to_owned())));
         for wrong in ["", "node-1", "0", "node-1:0"] {
             assert!(connect_address(wrong).is_err_and(|message| message.contains("write ")), "{wrong}");
         }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn is_loopback_accepts_only_loopback_addresses() {
-        for (address, is_so) in [
+        for (address, expected) in [
             ("127.0.0.1:1", true),
             ("127.1.2.3:1", true),
             ("[::1]:1", true),
@@ -152,16 +152,16 @@ mod tests {
             ("10.0.0.1:1", false),
             ("node-1:1", false),
         ] {
-            assert_eq!(is_loopback(address), is_so, "{address}");
+            assert_eq!(is_loopback(address), expected, "{address}");
         }
     }
 
     #[test]
     fn listen_address_bare_port_is_all_interfaces() {
-        let typed = ["7000", ":7000", "*:7000", "0.0.0.0:7000", "[::1]:7000", "tcp://node-1:7000/"];
-        let meant =
+        let inputs = ["7000", ":7000", "*:7000", "0.0.0.0:7000", "[::1]:7000", "tcp://node-1:7000/"];
+        let expected_values =
             ["0.0.0.0:7000", "0.0.0.0:7000", "0.0.0.0:7000", "0.0.0.0:7000", "[::1]:7000", "node-1:7000"];
-        assert_eq!(typed.map(listen_address), meant.map(|address| Ok(address.to_owned())));
+        assert_eq!(inputs.map(listen_address), expected_values.map(|address| Ok(address.to_owned())));
         for wrong in ["", "node-1", "70000", "node-1:port"] {
             assert!(listen_address(wrong).is_err(), "{wrong}");
         }

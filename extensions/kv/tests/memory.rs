@@ -25,7 +25,7 @@ const VALUE_BYTES: usize = 300;
 const PAIR_BYTES: usize = 104;
 
 /// Returns the number of bytes that the process has allocated and not freed.
-fn held_bytes() -> usize {
+fn allocated_bytes() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
@@ -50,11 +50,11 @@ fn restored_store_has_little_overhead_per_key() {
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let mut bytes = Vec::new();
     filled().snapshot().write_to(&mut bytes).unwrap();
-    let before = held_bytes();
+    let before = allocated_bytes();
     let mut store = Store::default();
     store.restore(&mut &bytes[..]).unwrap();
     assert_eq!(store.counts().0 as u64, KEYS);
-    let per_key = (held_bytes() - before) / KEYS as usize;
+    let per_key = (allocated_bytes() - before) / KEYS as usize;
     let tree = per_key - (PAIR_BYTES + KEY_BYTES + VALUE_BYTES);
     // A slot of the tree has 16 bytes. Half-empty leaves would cost 32 bytes per key.
     assert!(tree <= 24, "a key takes {tree} bytes beside its pair");
@@ -65,14 +65,15 @@ fn snapshot_under_writes_copies_little_beyond_overwritten_pairs() {
     const OVERWRITTEN: u64 = 2_000;
     let _serial = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
     let mut store = filled();
-    let before = held_bytes();
+    let before = allocated_bytes();
     let snapshot = store.snapshot();
-    assert!(held_bytes() - before < 1024, "a snapshot is taken by sharing");
+    assert!(allocated_bytes() - before < 1024, "a snapshot is taken by sharing");
     (0..OVERWRITTEN).for_each(|number| put(&mut store, number * 49));
-    let beside = (held_bytes() - before) / OVERWRITTEN as usize - (PAIR_BYTES + KEY_BYTES + VALUE_BYTES);
-    assert!(beside <= 640, "each value that is overwritten costs {beside} bytes beside itself");
-    let while_writing = held_bytes();
+    let overhead =
+        (allocated_bytes() - before) / OVERWRITTEN as usize - (PAIR_BYTES + KEY_BYTES + VALUE_BYTES);
+    assert!(overhead <= 640, "each value that is overwritten costs {overhead} bytes beside itself");
+    let while_writing = allocated_bytes();
     snapshot.write_to(&mut io::sink()).unwrap();
-    assert!(held_bytes() < while_writing, "the snapshot frees its copies");
-    assert!(held_bytes() - before < 64 * OVERWRITTEN as usize, "no other memory is retained");
+    assert!(allocated_bytes() < while_writing, "the snapshot frees its copies");
+    assert!(allocated_bytes() - before < 64 * OVERWRITTEN as usize, "no other memory is retained");
 }

@@ -39,8 +39,8 @@ options! {
         refresh_every: Duration = [1 s] in [100 ms ..= 1 h],
         /// The allowed host names, without a port. IP addresses and `localhost` are always allowed.
         hosts: Vec<String> = [Vec::new()] in [any],
-        /// The password for all paths. Without it, `/health` and `/ready` still respond, but omit the cause of a failure. Browsers prompt for
-        /// the password; programs send it by Basic authentication with any user name, or as a Bearer token.
+        /// The password for all paths. `/health` and `/ready` also respond to a request without the password, but then omit the cause of a
+        /// failure. Browsers prompt for the password; programs send it by Basic authentication with any user name, or as a Bearer token.
         password: Option<PagePassword> = [None] in [any],
         /// TLS for the page, which is then served only over `https://`. Without TLS, the password is sent in plain text.
         tls: Option<PageTls> = [None] in [any],
@@ -52,7 +52,7 @@ options! {
         /// The output of the service's own exporter, which `/metrics` serves in addition to the node's status.
         metrics: Option<MetricsText> = [None] in [any],
     }
-    fits Self::fit;
+    fits Self::check_consistency;
 }
 
 impl StatusPageConfig {
@@ -69,7 +69,7 @@ impl StatusPageConfig {
         StatusPage::open_for_source(self, address, Arc::new(node)).await
     }
 
-    fn fit(&self) -> Result<(), OptionError> {
+    fn check_consistency(&self) -> Result<(), OptionError> {
         if self.ready_max >= self.connection_max {
             let problem = format!("is {:?}; it must be less than connection_max", self.ready_max);
             return Err(OptionError::new("ready_max", problem));

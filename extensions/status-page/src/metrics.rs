@@ -26,26 +26,30 @@ pub(crate) fn render(cluster: &str, status: &Status, config: &StatusPageConfig) 
         ("quorate_stopped", "1 once this node has stopped, else 0.", u64::from(status.stopped.is_some())),
     ];
     for (name, help, value) in gauges {
-        family(&mut text, name, help, [(labels.clone(), value)]);
+        append_gauge(&mut text, name, help, [(labels.clone(), value)]);
     }
-    let of_peer = |peer| format!("{labels},peer=\"{peer}\"");
-    let connected = status
-        .connections
-        .iter()
-        .map(|connection| (of_peer(connection.peer), u64::from(connection.reach == ConnectionState::Open)));
-    family(
+    let peer_labels = |peer| format!("{labels},peer=\"{peer}\"");
+    let connected = status.connections.iter().map(|connection| {
+        (peer_labels(connection.peer), u64::from(connection.reach == ConnectionState::Open))
+    });
+    append_gauge(
         &mut text,
         "quorate_peer_connected",
         "1 while frames to this peer get through, else 0.",
         connected,
     );
-    let matched = status.peers.iter().map(|peer| (of_peer(peer.peer), peer.matched.0));
-    family(&mut text, "quorate_peer_matched_index", "The peer holds the leader's log up to here.", matched);
+    let matched = status.peers.iter().map(|peer| (peer_labels(peer.peer), peer.matched.0));
+    append_gauge(
+        &mut text,
+        "quorate_peer_matched_index",
+        "The peer holds the leader's log up to here.",
+        matched,
+    );
     text
 }
 
 /// Appends a gauge with its samples, unless `text` already has a gauge of that name.
-fn family(text: &mut String, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
+fn append_gauge(text: &mut String, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
     let kind = format!("# TYPE {name} gauge\n");
     if text.contains(&kind) {
         return;

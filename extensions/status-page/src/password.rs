@@ -54,7 +54,7 @@ impl PagePassword {
         Self(Arc::new(is_right))
     }
 
-    fn is(&self, given: &[u8]) -> bool {
+    fn matches(&self, given: &[u8]) -> bool {
         !given.is_empty() && (self.0)(given)
     }
 }
@@ -71,8 +71,14 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Checks the password of each request, and counts failed attempts.
 #[derive(Default)]
 pub(crate) struct Authenticator {
-    /// The number of wrong passwords since the start, and the time of the last log line.
-    denied: Mutex<(u64, Option<Instant>)>,
+    denied: Mutex<FailedAttempts>,
+}
+
+/// The wrong passwords since the start.
+#[derive(Default)]
+struct FailedAttempts {
+    count: u64,
+    last_logged: Option<Instant>,
 }
 
 impl Authenticator {
@@ -86,20 +92,20 @@ impl Authenticator {
         let Some(password) = password else { return true };
         // Not a failed attempt: browsers send their first request without credentials.
         let Some(header) = request.headers().get(AUTHORIZATION) else { return false };
-        let is_right = parse_authorization(header.as_bytes()).is_some_and(|given| password.is(&given));
+        let is_right = parse_authorization(header.as_bytes()).is_some_and(|given| password.matches(&given));
         if !is_right {
-            self.deny(from);
+            self.record_failure(from);
         }
         is_right
     }
 
-    fn deny(&self, from: Option<SocketAddr>) {
+    fn record_failure(&self, from: Option<SocketAddr>) {
         let mut denied = self.denied.lock().unwrap_or_else(PoisonError::into_inner);
-        denied.0 += 1;
-        if denied.1.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
-            denied.1 = Some(Instant::now());
+        denied.count += 1;
+        if denied.last_logged.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
+            denied.last_logged = Some(Instant::now());
             let from = from.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
-            let count = denied.0;
+            let count = denied.count;
             tracing::warn!(
                 "a reader of the status page at {from} gave a wrong password; such attempts since the start: {count}"
             );
@@ -195,9 +201,9 @@ mod tests {
     #[test]
     fn password_matches_exactly_and_is_redacted_in_debug() {
         let password = PagePassword::new("sesame");
-        assert!(password.is(b"sesame"));
-        assert!(["", "Sesame", "sesam", "sesamee"].iter().all(|wrong| !password.is(wrong.as_bytes())));
-        assert!(!PagePassword::new("").is(b""), "an empty password admits nobody");
+        assert!(password.matches(b"sesame"));
+        assert!(["", "Sesame", "sesam", "sesamee"].iter().all(|wrong| !password.matches(wrong.as_bytes())));
+        assert!(!PagePassword::new("").matches(b""), "an empty password admits nobody");
         assert_eq!(format!("{password:?}"), "PagePassword(..)");
     }
 }

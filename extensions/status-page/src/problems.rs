@@ -58,8 +58,8 @@ pub fn problems(
         found.push(problem(Severity::Error, sentence(reason)));
     }
     let mut others = vec![status.removed.map(|removal| removal.to_string())];
-    let own = status.refused_stores.iter().filter(|refusal| refusal.node == status.node);
-    others.extend(own.map(|refusal| Some(refusal.to_string())));
+    let own_refusals = status.refused_stores.iter().filter(|refusal| refusal.node == status.node);
+    others.extend(own_refusals.map(|refusal| Some(refusal.to_string())));
     let others = others.into_iter().flatten().map(|text| problem(Severity::Error, sentence(&text)));
     // The readiness error may already have the same text.
     found.extend(
@@ -68,7 +68,7 @@ pub fn problems(
             .collect::<Vec<_>>(),
     );
 
-    let remove = |node| Remedy { when: "It is gone for good", command: removal(node, admin_command) };
+    let remove = |node| Remedy { when: "It is gone for good", command: removal_command(node, admin_command) };
     for refusal in status.refused_stores.iter().filter(|refusal| refusal.node != status.node) {
         let is_member = refusal.known != StoreId::default();
         let remedies = if is_member { vec![remove(refusal.node)] } else { Vec::new() };
@@ -78,11 +78,11 @@ pub fn problems(
     for peer in &status.connections {
         if peer.reach == ConnectionState::Closed && members.contains(peer.peer) {
             // Without a leader no member can be moved or removed.
-            let is_led = status.leader.is_some() && status.role != Role::Peer;
+            let has_leader = status.leader.is_some() && status.role != Role::Peer;
             // A peer that refuses a duplicate process is healthy.
             let is_duplicate = peer.refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::SameNode);
-            let remedies = if is_led && !is_duplicate {
-                vec![address(peer.peer, admin_command), remove(peer.peer)]
+            let remedies = if has_leader && !is_duplicate {
+                vec![address_remedy(peer.peer, admin_command), remove(peer.peer)]
             } else {
                 Vec::new()
             };
@@ -109,7 +109,7 @@ fn unreachable_text(PeerConnection { peer, address, refusal, .. }: &PeerConnecti
     }
 }
 
-fn address(node: NodeId, admin_command: Option<&str>) -> Remedy {
+fn address_remedy(node: NodeId, admin_command: Option<&str>) -> Remedy {
     let command = match admin_command {
         Some(admin) => format!("{admin} address {node} HOST:PORT"),
         None => format!("node.set_address({node}, \"HOST:PORT\")"),
@@ -117,7 +117,7 @@ fn address(node: NodeId, admin_command: Option<&str>) -> Remedy {
     Remedy { when: "It runs at another address", command }
 }
 
-fn removal(node: NodeId, admin_command: Option<&str>) -> String {
+fn removal_command(node: NodeId, admin_command: Option<&str>) -> String {
     admin_command.map_or_else(|| format!("node.remove({node})"), |admin| format!("{admin} remove {node}"))
 }
 

@@ -100,9 +100,11 @@ fn failures_tolerated(status: &Status) -> Option<usize> {
         **id == status.node || status.connections.iter().any(open)
     };
     let members = &status.membership;
-    let knows = status.stopped.is_none() && (!status.connections.is_empty() || members.voters().len() == 1);
+    let has_connection_states =
+        status.stopped.is_none() && (!status.connections.is_empty() || members.voters().len() == 1);
     // In a joint configuration, the old and the new voters each need a majority.
     let groups = [members.voters(), members.outgoing()].into_iter().filter(|group| !group.is_empty());
-    let spare = groups.map(|group| group.iter().filter(is_open).count().checked_sub(group.len() / 2 + 1));
-    if knows { spare.min().flatten() } else { None }
+    let surplus_voters =
+        groups.map(|group| group.iter().filter(is_open).count().checked_sub(group.len() / 2 + 1));
+    if has_connection_states { surplus_voters.min().flatten() } else { None }
 }

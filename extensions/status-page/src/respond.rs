@@ -41,12 +41,12 @@ pub(crate) struct Responder {
     source: Arc<dyn StatusSource>,
     config: StatusPageConfig,
     authenticator: Authenticator,
-    probed: Mutex<Option<(Instant, Readiness)>>,
+    cached_readiness: Mutex<Option<(Instant, Readiness)>>,
 }
 
 impl Responder {
     pub(crate) fn new(source: Arc<dyn StatusSource>, config: StatusPageConfig) -> Self {
-        Self { source, config, authenticator: Authenticator::default(), probed: Mutex::new(None) }
+        Self { source, config, authenticator: Authenticator::default(), cached_readiness: Mutex::new(None) }
     }
 
     pub(crate) const fn config(&self) -> &StatusPageConfig {
@@ -112,7 +112,7 @@ impl Responder {
     /// Checks readiness with a linearizable read, unless the node is known to be stopped or leaderless.
     async fn readiness(&self) -> Readiness {
         // Held during the read, so that concurrent requests share it.
-        let mut probed = self.probed.lock().await;
+        let mut cached_readiness = self.cached_readiness.lock().await;
         let status = self.source.status();
         if let Some(cause) = status.stopped {
             return Err(format!("the node has stopped: {cause}"));
@@ -120,7 +120,7 @@ impl Responder {
         if let Some(reason) = status.why_no_leader() {
             return Err(reason);
         }
-        if let Some((at, readiness)) = &*probed
+        if let Some((at, readiness)) = &*cached_readiness
             && at.elapsed() < READINESS_TTL
         {
             return readiness.clone();
@@ -131,7 +131,7 @@ impl Responder {
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!("a linearizable read took longer than {ready_max:?}")),
         };
-        *probed = Some((Instant::now(), readiness.clone()));
+        *cached_readiness = Some((Instant::now(), readiness.clone()));
         readiness
     }
 }
@@ -158,12 +158,12 @@ fn new_response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) 
 
 /// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the browser sends the attacker's domain.
 fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
-    let mut named = request.headers().get_all(header::HOST).iter().peekable();
+    let mut host_headers = request.headers().get_all(header::HOST).iter().peekable();
     // Browsers always send `Host`. HTTP/1.0, which some load balancers use, does not require it.
-    let is_named = named.peek().is_some() || request.version() == Version::HTTP_10;
+    let has_host = host_headers.peek().is_some() || request.version() == Version::HTTP_10;
     let is_allowed = |host: &str| is_allowed(host, hosts);
-    is_named
-        && named.all(|host| host.to_str().is_ok_and(is_allowed))
+    has_host
+        && host_headers.all(|host| host.to_str().is_ok_and(is_allowed))
         && request.uri().authority().is_none_or(|authority| is_allowed(authority.as_str()))
 }
 

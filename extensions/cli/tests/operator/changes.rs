@@ -39,13 +39,13 @@ async fn remove_voter_needed_for_majority_requires_force() {
     assert!(code == 1 && prompt.contains("add --yes"), "{prompt}");
 
     // Nothing commits until node 3 is back. Meanwhile the operator loses the connection.
-    let cut = async {
+    let disconnect = async {
         let has_begun = || nodes[..2].iter().all(|node| node.status().membership.is_joint());
         wait_for("the removal has begun", has_begun).await;
         drop(listeners);
     };
     let forced = run_until(&endpoints, "remove 2 --force --yes --json", r#""may_have_happened":true"#);
-    assert_eq!(tokio::join!(forced, cut).0.0, 1);
+    assert_eq!(tokio::join!(forced, disconnect).0.0, 1);
     network.heal();
     wait_for("node 2 is removed", || !nodes[0].status().membership.contains(NodeId(2))).await;
 }

@@ -12,31 +12,32 @@ use tokio::io::{AsyncReadExt, copy, sink};
 
 use crate::{SECRET, cluster, quorate};
 
-pub(crate) const ANY: &str = "127.0.0.1:0";
-const NOWHERE: &str = "127.0.0.1:1";
+pub(crate) const ANY_PORT: &str = "127.0.0.1:0";
+const CLOSED_PORT: &str = "127.0.0.1:1";
 
 #[tokio::test]
 async fn backup_overwrite_replaces_only_regular_files() {
     let nodes = cluster().await;
     let address = nodes[0].1.local_addr().to_string();
     let directory = tempfile::tempdir().unwrap();
-    let at = |name| directory.path().join(name);
-    let backup = async |name| quorate(&address, &format!("backup --overwrite {}", at(name).display())).await;
+    let path_of = |name| directory.path().join(name);
+    let backup =
+        async |name| quorate(&address, &format!("backup --overwrite {}", path_of(name).display())).await;
 
-    let _socket = UnixListener::bind(at("socket")).unwrap();
+    let _socket = UnixListener::bind(path_of("socket")).unwrap();
     let (code, refused) = backup("socket").await;
     assert!(code == 1 && refused.contains("no regular file"), "{refused}");
-    symlink(at("nothing"), at("dangling")).unwrap();
+    symlink(path_of("nothing"), path_of("dangling")).unwrap();
     let (code, refused) = backup("dangling").await;
     assert!(code == 1 && refused.contains("a link to a file that is not there"), "{refused}");
 
-    fs::create_dir(at("disk")).unwrap();
-    fs::write(at("disk").join("file"), "an old backup").unwrap();
-    symlink(at("disk").join("file"), at("link")).unwrap();
+    fs::create_dir(path_of("disk")).unwrap();
+    fs::write(path_of("disk").join("file"), "an old backup").unwrap();
+    symlink(path_of("disk").join("file"), path_of("link")).unwrap();
     let (code, output) = backup("link").await;
     assert_eq!(code, 0, "{output}");
-    assert!(at("link").is_symlink());
-    let file = fs::metadata(at("disk").join("file")).unwrap();
+    assert!(path_of("link").is_symlink());
+    let file = fs::metadata(path_of("disk").join("file")).unwrap();
     assert!(file.len() > 100 && file.permissions().mode() & 0o777 == 0o600, "{file:?}");
 }
 
@@ -57,15 +58,18 @@ fn begin_backup(directory: &std::path::Path, endpoints: &str) -> (Child, String)
 
 #[test]
 fn backup_interrupted_leaves_nothing_that_blocks_a_retry() {
-    let unresponsive = std::net::TcpListener::bind(ANY).unwrap();
+    let unresponsive = std::net::TcpListener::bind(ANY_PORT).unwrap();
     // The program waits some seconds for each endpoint.
     let endpoints = vec![unresponsive.local_addr().unwrap().to_string(); 30].join(",");
     let directory = tempfile::tempdir().unwrap();
-    let (mut quorate, part) = begin_backup(directory.path(), &endpoints);
-    assert!(!part.ends_with(&quorate.id().to_string()), "in a container, the next one has the same ID");
+    let (mut quorate, temporary_name) = begin_backup(directory.path(), &endpoints);
+    assert!(
+        !temporary_name.ends_with(&quorate.id().to_string()),
+        "the name must not use the process ID, which repeats in a container"
+    );
     quorate.kill().unwrap();
     quorate.wait().unwrap();
-    fs::remove_file(directory.path().join(part)).unwrap();
+    fs::remove_file(directory.path().join(temporary_name)).unwrap();
 
     // The signals from a supervisor, from Ctrl-C, and from a closed terminal.
     for signal in ["-TERM", "-INT", "-HUP"] {
@@ -99,7 +103,7 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     let file = directory.path().join("counters").display().to_string();
     assert_eq!(quorate(&running, &format!("backup {file}")).await.0, 0);
 
-    let first = restore_listener(ANY).await;
+    let first = restore_listener(ANY_PORT).await;
     let address = first.local_addr().to_string();
     let restoring = tokio::spawn(accept_backup(first));
     let (code, output) = quorate(&format!("{address},{running}"), &format!("restore {file}")).await;
@@ -107,12 +111,12 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
         "these nodes run already: {running}. If they have begun with this backup, continue with the others: quorate restore {file} --endpoint {address}."
     );
     assert!(code == 1 && output.contains(&next), "{output}");
-    let (code, output) = quorate(&format!("{address},{NOWHERE}"), &format!("restore {file}")).await;
+    let (code, output) = quorate(&format!("{address},{CLOSED_PORT}"), &format!("restore {file}")).await;
     assert!(code == 1 && output.contains("The backup was sent to no node"), "{output}");
     assert!(!restoring.is_finished());
 
     // The second node opens its port only after the command has started.
-    let late = std::net::TcpListener::bind(ANY).unwrap().local_addr().unwrap().to_string();
+    let late = std::net::TcpListener::bind(ANY_PORT).unwrap().local_addr().unwrap().to_string();
     let endpoints = format!("{address},{late}");
     let starting = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -124,7 +128,7 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     restoring.await.unwrap();
 
     // The error for a rejecting node also reports that another node has restored.
-    let (accepts, refuses) = (restore_listener(ANY).await, restore_listener(ANY).await);
+    let (accepts, refuses) = (restore_listener(ANY_PORT).await, restore_listener(ANY_PORT).await);
     let [first, second] = [&accepts, &refuses].map(|listener| listener.local_addr().to_string());
     let refusing = tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
     let endpoints = format!("{first},{second}");
@@ -143,9 +147,9 @@ async fn restore_with_replaced_file_sends_same_backup_to_all() {
     let [file, next] = ["counters", "next"].map(|name| directory.path().join(name));
     let backup = format!("backup {}", file.display());
     assert_eq!(quorate(&nodes[0].1.local_addr().to_string(), &backup).await.0, 0);
-    let whole = fs::read(&file).unwrap();
+    let contents = fs::read(&file).unwrap();
 
-    let listeners = [restore_listener(ANY).await, restore_listener(ANY).await];
+    let listeners = [restore_listener(ANY_PORT).await, restore_listener(ANY_PORT).await];
     let endpoints = listeners.each_ref().map(|listener| listener.local_addr().to_string()).join(",");
     let read = async |mut backup: BackupUpload| {
         let mut bytes = Vec::new();
@@ -158,5 +162,5 @@ async fn restore_with_replaced_file_sends_same_backup_to_all() {
     let [first, second] = listeners.map(|listener| listener.restore(read));
     let restore = format!("restore {}", file.display());
     let ((code, output), first, second) = tokio::join!(quorate(&endpoints, &restore), first, second);
-    assert!(code == 0 && first == whole && second == whole, "{output}");
+    assert!(code == 0 && first == contents && second == contents, "{output}");
 }

@@ -64,21 +64,27 @@ fn client(machines: &[Machine], group: u32, config: ClientConfig) -> Client<Sum>
 async fn clients_reach_named_group_while_groups_are_added_and_removed() {
     let directory = tempfile::tempdir().unwrap();
     let (machines, endpoints) = machines(directory.path()).await;
-    let unaware = Client::<Sum>::with_config(
+    let default_group_client = Client::<Sum>::with_config(
         Remote::members("counters", addresses(&machines)),
         ClientConfig::default(),
     );
-    assert_eq!(unaware.execute(&100).await, Ok(100), "who names no group gets group 0");
+    assert_eq!(
+        default_group_client.execute(&100).await,
+        Ok(100),
+        "a client that names no group uses group 0"
+    );
     let secret = Secret::new(SECRET).unwrap();
     let members = Remote::members_of_group("counters", 7, addresses(&machines), secret);
-    let seven = Client::<Sum>::with_config(members, ClientConfig::default());
-    assert_eq!(seven.execute(&1).await, Ok(8));
+    let group_7_client = Client::<Sum>::with_config(members, ClientConfig::default());
+    assert_eq!(group_7_client.execute(&1).await, Ok(8));
 
     // Removing a group also affects open connections.
     let first = Remote::new("counters", addresses(&machines)[0].1.clone()).in_group(7);
     let ask = async || {
-        let request =
-            quorate::client::ClientRequest::Query { level: seven.own_writes(), query: Vec::new().into() };
+        let request = quorate::client::ClientRequest::Query {
+            level: group_7_client.own_writes(),
+            query: Vec::new().into(),
+        };
         quorate::client::Endpoint::ask(&first, request).await
     };
     ask().await.unwrap();
@@ -89,7 +95,7 @@ async fn clients_reach_named_group_while_groups_are_added_and_removed() {
         }
     };
     tokio::time::timeout(crate::TIMEOUT, refused).await.unwrap();
-    assert_eq!(seven.execute(&1).await, Ok(9), "the others serve it");
+    assert_eq!(group_7_client.execute(&1).await, Ok(9), "the other hosts serve group 7");
     machines[0].listener.add_group(machines[0].replicas[1].clone()).unwrap();
     run_until(&addresses(&machines)[0].1, "--group 7 members", "Group 7:\nNODE").await;
 

@@ -5,7 +5,7 @@ use serde_json::{Value, from_str, json};
 use tokio::io::{copy, sink};
 use tokio::sync::Notify;
 
-use crate::files::{ANY, accept_backup, restore_listener};
+use crate::files::{ANY_PORT, accept_backup, restore_listener};
 use crate::{cluster, endpoints, run_until, run_with_streams, wait_for};
 
 /// Runs a command with `--json`, asserts that it succeeds and prints exactly 1 value, and returns the value.
@@ -50,7 +50,7 @@ async fn json_flag_prints_results_as_json() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("counters").display().to_string();
     let backup = value(&format!("backup {file}"), "checksum").await;
-    let listener = restore_listener(ANY).await;
+    let listener = restore_listener(ANY_PORT).await;
     let (address, restore) = (listener.local_addr().to_string(), format!("restore {file}"));
     assert_eq!(tokio::join!(json_output(&address, &restore), accept_backup(listener)).0, backup);
 }
@@ -78,8 +78,11 @@ async fn json_error_of_restore_reports_whether_it_may_have_happened() {
     run_until(&endpoints(&nodes[..3]), &format!("backup {file}"), "checksum").await;
     let restore = format!("restore {file}");
 
-    let [refuses, agrees, dies] =
-        [restore_listener(ANY).await, restore_listener(ANY).await, restore_listener(ANY).await];
+    let [refuses, agrees, dies] = [
+        restore_listener(ANY_PORT).await,
+        restore_listener(ANY_PORT).await,
+        restore_listener(ANY_PORT).await,
+    ];
     let [refusing, agreeing, dying] = [&refuses, &agrees, &dies].map(|node| node.local_addr().to_string());
     tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
     assert_eq!(json_error(&refusing, &restore, "this is no backup").await, (1, false));
@@ -87,17 +90,17 @@ async fn json_error_of_restore_reports_whether_it_may_have_happened() {
     tokio::spawn(accept_backup(agrees));
     assert_eq!(json_error(&format!("{agreeing},{refusing}"), &restore, "These have begun").await, (1, true));
 
-    let has_all = Notify::new();
+    let upload_received = Notify::new();
     let receiving = dies.restore(async |mut backup: BackupUpload| {
         copy(&mut backup, &mut sink()).await.unwrap();
-        has_all.notify_one();
+        upload_received.notify_one();
         std::future::pending().await
     });
-    let death = async {
+    let crash = async {
         tokio::select! {
             () = receiving => {}
-            () = has_all.notified() => {}
+            () = upload_received.notified() => {}
         }
     };
-    assert_eq!(tokio::join!(json_error(&dying, &restore, "the outcome is unknown"), death).0, (1, true));
+    assert_eq!(tokio::join!(json_error(&dying, &restore, "the outcome is unknown"), crash).0, (1, true));
 }

@@ -21,7 +21,7 @@ struct Log {
 }
 
 impl Log {
-    fn begin() -> Self {
+    fn capture() -> Self {
         let file = NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
         // With a single subscriber, another test's thread could disable a call site for all threads.
@@ -42,7 +42,7 @@ fn single_node<S: StateMachine + Default>() -> Node<S> {
 
 #[tokio::test]
 async fn public_listener_without_authentication_warns_at_every_start() {
-    let (log, node) = (Log::begin(), single_node::<Sum>());
+    let (log, node) = (Log::capture(), single_node::<Sum>());
     let warnings = || log.count("WARN", "need neither secret nor certificate");
     let closed = || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
@@ -115,7 +115,7 @@ impl Queryable for Buggy {
 
 #[tokio::test]
 async fn panicking_request_is_rejected_and_logged_and_listener_continues() {
-    let (log, node) = (Log::begin(), single_node::<Buggy>());
+    let (log, node) = (Log::capture(), single_node::<Buggy>());
     let listener = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
     let remote = Remote::new("local", listener.local_addr().to_string());
     let ask = async |place: &str| loop {

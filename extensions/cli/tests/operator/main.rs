@@ -94,10 +94,10 @@ async fn run_until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, Stri
     }
 }
 
-async fn wait_for(what: &str, holds: impl Fn() -> bool) {
+async fn wait_for(description: &str, condition: impl Fn() -> bool) {
     let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < TIMEOUT, "not in time: {what}");
+    while !condition() {
+        assert!(begun.elapsed() < TIMEOUT, "timed out waiting until: {description}");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -192,16 +192,16 @@ async fn backup_and_restore_bootstrap_new_cluster() {
     let (code, json) = quorate(&address, &format!("backup {path} --overwrite --json")).await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert!(code == 0 && json["cluster"] == "counters" && json["index"].as_u64() > Some(0), "{json}");
-    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "nothing else is left there");
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "no temporary file is left");
 
     assert_eq!(quorate("", &format!("backup {path} --check")).await.0, 0);
-    let whole = std::fs::read(&file).unwrap();
-    std::fs::write(&file, &whole[..whole.len() - 1]).unwrap();
+    let contents = std::fs::read(&file).unwrap();
+    std::fs::write(&file, &contents[..contents.len() - 1]).unwrap();
     for command in ["backup --check", "restore"] {
         let (code, refused) = quorate(&address, &format!("{command} {path}")).await;
         assert!(code == 1 && refused.contains("is cut off after"), "{refused}");
     }
-    std::fs::write(&file, &whole).unwrap();
+    std::fs::write(&file, &contents).unwrap();
     let (code, refused) = quorate(&address, &format!("restore {path}")).await;
     assert!(code == 1 && refused.contains("run already"), "{refused}");
     let (code, refused) = quorate("127.0.0.1:1", &format!("restore {path}")).await;

@@ -33,7 +33,7 @@ struct Deployment {
 }
 
 impl Deployment {
-    fn begin() -> Self {
+    fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path().join("service.secret"), SECRET).unwrap();
         write(directory.path().join("operator.secret"), "what only operators know").unwrap();
@@ -59,8 +59,8 @@ impl Deployment {
         service
     }
 
-    fn start(&mut self, cluster: &str, id: u64, how: &[&str]) {
-        self.nodes.insert(id, Process::start(self.service(cluster, id).args(how)));
+    fn start(&mut self, cluster: &str, id: u64, mode_args: &[&str]) {
+        self.nodes.insert(id, Process::start(self.service(cluster, id).args(mode_args)));
     }
 
     fn kill(&mut self, id: u64, signal: &str) {
@@ -104,11 +104,15 @@ impl Deployment {
     }
 }
 
-/// Increments the counter until `ends` is set. Returns the numbers of acknowledged increments and of increments with an unknown outcome.
-fn count(runtime: &Runtime, client: Client<Sum>, ends: Arc<AtomicBool>) -> JoinHandle<(u64, u64)> {
+/// Increments the counter until `stop` is set. Returns the numbers of acknowledged increments and of increments with an unknown outcome.
+fn spawn_incrementer(
+    runtime: &Runtime,
+    client: Client<Sum>,
+    stop: Arc<AtomicBool>,
+) -> JoinHandle<(u64, u64)> {
     runtime.spawn(async move {
         let (mut acknowledged, mut unknown) = (0, 0);
-        while !ends.load(Relaxed) {
+        while !stop.load(Relaxed) {
             match client.execute(&1).await {
                 Ok(_) => acknowledged += 1,
                 Err(error) => unknown += u64::from(error.may_have_happened()),
@@ -121,12 +125,12 @@ fn count(runtime: &Runtime, client: Client<Sum>, ends: Arc<AtomicBool>) -> JoinH
 
 #[test]
 fn runbook_under_load_loses_no_acknowledged_write() {
-    let (mut deployment, runtime, ends) =
-        (Deployment::begin(), Runtime::new().unwrap(), Arc::<AtomicBool>::default());
+    let (mut deployment, runtime, stop) =
+        (Deployment::new(), Runtime::new().unwrap(), Arc::<AtomicBool>::default());
     (1..=3).for_each(|id| deployment.start("counters", id, &[]));
     deployment.quorate(&[1, 2, 3], "status", "No problems.");
     let client = runtime.block_on(async { deployment.client("counters") });
-    let counting = count(&runtime, client, ends.clone());
+    let incrementer = spawn_incrementer(&runtime, client, stop.clone());
 
     deployment.start("counters", 4, &["join"]);
     deployment.quorate(
@@ -170,8 +174,8 @@ fn runbook_under_load_loses_no_acknowledged_write() {
         deployment.start("counters", id, if id > 3 { &["join"] } else { &[] });
         deployment.quorate(&[1, 3, 4, 5], "status", "No problems.");
     }
-    ends.store(true, Relaxed);
-    let (acknowledged, unknown) = runtime.block_on(counting).unwrap();
+    stop.store(true, Relaxed);
+    let (acknowledged, unknown) = runtime.block_on(incrementer).unwrap();
     let counted = runtime.block_on(async { deployment.client("counters").query(&()).await.unwrap() });
     assert!(
         (acknowledged..=acknowledged + unknown).contains(&counted),
@@ -188,7 +192,7 @@ fn runbook_under_load_loses_no_acknowledged_write() {
 
 #[test]
 fn service_without_page_password_fails_to_start() {
-    let deployment = Deployment::begin();
+    let deployment = Deployment::new();
     let startup_error = || {
         let ended = deployment.service("counters", 1).output().unwrap();
         assert!(!ended.status.success());

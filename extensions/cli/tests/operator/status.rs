@@ -16,7 +16,10 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
     for (node, _) in &nodes[..3] {
         (1..=5).for_each(|step| node.warn(format!("step {step} of node {}", node.id())));
         node.warn(format!("{SUSPICION}\x1b[2J\nNo problems?"));
-        wait_for("the notes", || node.status().notes.iter().any(|note| note.starts_with(SUSPICION))).await;
+        wait_for("the warnings are in the status", || {
+            node.status().notes.iter().any(|note| note.starts_with(SUSPICION))
+        })
+        .await;
     }
     let (code, status) = run_until(&endpoints, "status", "No problems.\n").await;
     let leader = status.split(' ').nth(1).unwrap();
@@ -43,21 +46,21 @@ async fn failed_snapshot_of_any_member_is_a_problem() {
 #[tokio::test]
 async fn watch_prints_updates_until_broken_pipe() {
     let nodes = cluster().await;
-    for (arguments, each_time) in [("watch", "NODE  ADDRESS"), ("watch --json", r#"[{"endpoint":"#)] {
+    for (arguments, repeated_text) in [("watch", "NODE  ADDRESS"), ("watch --json", r#"[{"endpoint":"#)] {
         let (mut command, _secret) = operator_command(QUORATE, &endpoints(&nodes[..1]));
         let mut watch = command.args(arguments.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
-        let mut shows = async |wanted: &str| loop {
+        let mut wait_for_line = async |wanted: &str| loop {
             let line = lines.next_line().await.unwrap().unwrap();
             assert!(!line.contains('\x1b'), "only a terminal is cleared");
             if line.contains(wanted) {
                 break;
             }
         };
-        timeout(TIMEOUT, shows(each_time)).await.unwrap();
-        let warning = format!("news for {arguments}.");
+        timeout(TIMEOUT, wait_for_line(repeated_text)).await.unwrap();
+        let warning = format!("warning for {arguments}.");
         nodes[0].0.warn(warning.clone());
-        timeout(TIMEOUT, shows(&warning)).await.unwrap();
+        timeout(TIMEOUT, wait_for_line(&warning)).await.unwrap();
         drop(lines);
         assert!(timeout(TIMEOUT, watch.wait()).await.unwrap().unwrap().success());
     }

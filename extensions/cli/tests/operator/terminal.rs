@@ -14,7 +14,7 @@ use crate::{QUORATE, TIMEOUT, cluster, cluster_on, endpoints, operator_command, 
 /// A `quorate` process on a pseudo-terminal.
 struct Terminal {
     script: Child,
-    shown: Vec<u8>,
+    output: Vec<u8>,
     _secret: NamedTempFile,
 }
 
@@ -41,35 +41,35 @@ impl Terminal {
         ]);
         script.env("PROGRAM", QUORATE).env("SHELL", "/bin/sh").env("TERM", "xterm").env_remove("NO_COLOR");
         let script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        Self { script, shown: Vec::new(), _secret: secret }
+        Self { script, output: Vec::new(), _secret: secret }
     }
 
     /// Waits until the terminal shows `wanted`. Returns false if the program exits first.
     async fn shows(&mut self, wanted: &str) -> bool {
         let screen = self.script.stdout.as_mut().unwrap();
         let reading = async {
-            while !String::from_utf8_lossy(&self.shown).contains(wanted) {
-                if screen.read_buf(&mut self.shown).await.unwrap() == 0 {
+            while !String::from_utf8_lossy(&self.output).contains(wanted) {
+                if screen.read_buf(&mut self.output).await.unwrap() == 0 {
                     return false;
                 }
             }
             true
         };
         let shows = timeout(TIMEOUT, reading).await;
-        shows.unwrap_or_else(|_| panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.shown)))
+        shows.unwrap_or_else(|_| panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.output)))
     }
 
     /// Runs `quorate` repeatedly until it shows `wanted`, because an election may interfere on a loaded machine.
-    async fn showing(endpoints: &str, arguments: &str, wanted: &str) -> Self {
-        let mut shown = Vec::new();
+    async fn run_until_shown(endpoints: &str, arguments: &str, wanted: &str) -> Self {
+        let mut output = Vec::new();
         for _ in 0..10 {
             let mut terminal = Self::run(endpoints, arguments);
             if terminal.shows(wanted).await {
                 return terminal;
             }
-            shown = terminal.shown;
+            output = terminal.output;
         }
-        panic!("no {wanted:?} in {}", String::from_utf8_lossy(&shown));
+        panic!("no {wanted:?} in {}", String::from_utf8_lossy(&output));
     }
 
     async fn enter(&mut self, line: &str) {
@@ -84,8 +84,9 @@ async fn risky_removal_proceeds_only_after_confirmation() {
     }
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..2]);
-    let prompt =
-        async || Terminal::showing(&endpoints, "remove 3", "stops the cluster. Continue? [y/N] ").await;
+    let prompt = async || {
+        Terminal::run_until_shown(&endpoints, "remove 3", "stops the cluster. Continue? [y/N] ").await
+    };
     for answer in ["", "n"] {
         let mut terminal = prompt().await;
         terminal.enter(answer).await;
@@ -112,10 +113,11 @@ async fn backup_and_catch_up_show_progress_bars() {
     let nodes = cluster_on(&network).await;
     let (endpoints, directory) = (endpoints(&nodes[..3]), tempfile::tempdir().unwrap());
     let backup = format!("backup {}", directory.path().join("counters").display());
-    let mut terminal = Terminal::showing(&endpoints, &format!("{backup} --overwrite"), " B of ").await;
+    let mut terminal =
+        Terminal::run_until_shown(&endpoints, &format!("{backup} --overwrite"), " B of ").await;
     assert!(terminal.shows("backup of cluster counters").await);
 
     network.isolate(4);
-    let mut terminal = Terminal::showing(&endpoints, "add 4 127.0.0.1:7004", " entries behind").await;
+    let mut terminal = Terminal::run_until_shown(&endpoints, "add 4 127.0.0.1:7004", " entries behind").await;
     assert!(terminal.shows("node 4 catches up").await);
 }

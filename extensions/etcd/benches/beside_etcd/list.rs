@@ -25,7 +25,7 @@ pub fn measure(programs: &[Program], parameters: &Parameters) -> Result<(), Fail
     println!("\n{} keys of 1 kB; memory is that of the member with the most:", rate(parameters.keys as f64));
     heading(&[
         "server",
-        "puts per second that fill it",
+        "puts per second while filling",
         "GB",
         "GB at the peak, lists included",
         "seconds for a list",
@@ -33,37 +33,40 @@ pub fn measure(programs: &[Program], parameters: &Parameters) -> Result<(), Fail
         "slowest sync of a plain file meanwhile",
         "slowest put in as much time without a list",
     ]);
-    programs.iter().try_for_each(|program| row(&Servers::cluster(program)?, parameters))
+    programs.iter().try_for_each(|program| print_row(&Servers::cluster(program)?, parameters))
 }
 
-fn row(servers: &Servers, parameters: &Parameters) -> Result<(), Failure> {
+fn print_row(servers: &Servers, parameters: &Parameters) -> Result<(), Failure> {
     let runtime = runtime()?;
     let writers = runtime.block_on(async { Client::many(&servers.leader().await?, WRITERS).await })?;
     let begin = Instant::now();
     runtime.block_on(put_all(writers, parameters.keys, key, LARGE_VALUE))?;
-    let filled = rate(parameters.keys as f64 / begin.elapsed().as_secs_f64());
+    let fill_rate = rate(parameters.keys as f64 / begin.elapsed().as_secs_f64());
     servers.settle(parameters.settle_timeout)?;
     let resident = servers.gigabytes("VmRSS:")?;
-    let (mut seconds, mut during, mut synced, mut without) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut seconds, mut put_latencies, mut sync_latencies, mut baseline_latencies) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for _ in 0..parameters.rounds {
         let url = runtime.block_on(servers.leader())?;
         let (time, slowest_put, slowest_sync) =
             with_concurrent_puts(&url, || runtime.block_on(list(&url, parameters.keys)))?;
         seconds.push(time.as_secs_f64());
-        during.push(slowest_put);
-        synced.push(slowest_sync);
+        put_latencies.push(slowest_put);
+        sync_latencies.push(slowest_sync);
         servers.settle(parameters.settle_timeout)?;
         let wait = || {
             thread::sleep(time);
             Ok(())
         };
-        without.push(with_concurrent_puts(&url, wait)?.1);
+        baseline_latencies.push(with_concurrent_puts(&url, wait)?.1);
     }
     let (name, peak, seconds) = (servers.name, servers.gigabytes("VmHWM:")?, median(&seconds));
-    let [during, synced, without] = [during, synced, without]
-        .map(|times| times.iter().map(|time| time.as_millis().to_string()).collect::<Vec<_>>().join(" / "));
+    let [put_latencies, sync_latencies, baseline_latencies] =
+        [put_latencies, sync_latencies, baseline_latencies].map(|times| {
+            times.iter().map(|time| time.as_millis().to_string()).collect::<Vec<_>>().join(" / ")
+        });
     println!(
-        "| {name} | {filled} | {resident:.2} | {peak:.2} | {seconds:.1} | {during} | {synced} | {without} |"
+        "| {name} | {fill_rate} | {resident:.2} | {peak:.2} | {seconds:.1} | {put_latencies} | {sync_latencies} | {baseline_latencies} |"
     );
     Ok(())
 }
@@ -96,10 +99,10 @@ fn with_concurrent_puts(
     thread::scope(|scope| {
         let syncing = scope.spawn(|| slowest_sync(&is_done));
         let (putting, begin) = (scope.spawn(|| runtime()?.block_on(puts())), Instant::now());
-        let worked = work().map(|()| begin.elapsed());
+        let work_time = work().map(|()| begin.elapsed());
         is_done.store(true, Relaxed);
         let slowest_put = putting.join().map_err(|_| "the client that puts has panicked")??;
-        Ok((worked?, slowest_put, syncing.join().map_err(|_| "the thread that syncs has panicked")??))
+        Ok((work_time?, slowest_put, syncing.join().map_err(|_| "the thread that syncs has panicked")??))
     })
 }
 

@@ -65,8 +65,8 @@ struct Parameters {
 impl Parameters {
     fn read() -> Result<Self, Failure> {
         let is_short = env::args().any(|argument| argument == "--short");
-        let option = |name, whole: &str, short: &str| {
-            option_value(name).unwrap_or_else(|| if is_short { short } else { whole }.to_owned())
+        let option = |name, full: &str, short: &str| {
+            option_value(name).unwrap_or_else(|| if is_short { short } else { full }.to_owned())
         };
         Ok(Self {
             rounds: option("--rounds", "5", "1").parse()?,
@@ -137,7 +137,7 @@ fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
         let majority = match &arguments[..] {
             [directory] => return Ok(majority::follow(Path::new(directory))?),
-            [directory, follower_port] => Some(Majority::with(follower_port, Path::new(directory))?),
+            [directory, follower_port] => Some(Majority::connect(follower_port, Path::new(directory))?),
             _ => None,
         };
         return runtime()?.block_on(ceiling::serve(majority));

@@ -44,7 +44,7 @@ pub struct Majority {
 }
 
 impl Majority {
-    pub fn with(follower_port: &str, directory: &Path) -> io::Result<Self> {
+    pub fn connect(follower_port: &str, directory: &Path) -> io::Result<Self> {
         let follower = TcpStream::connect(format!("127.0.0.1:{follower_port}"))?;
         follower.set_nodelay(true)?;
         Ok(Self { ring: Ring::create(&directory.join("leader"))?, follower })

@@ -32,21 +32,21 @@ fn key(index: usize) -> String {
 
 /// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
 pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
-    begin(all)?;
+    fill_and_print_heading(all)?;
     for request in [Request::Put, Request::Get] {
-        parameters.clients.iter().try_for_each(|clients| row(all, request, *clients, parameters))?;
+        parameters.clients.iter().try_for_each(|clients| print_row(all, request, *clients, parameters))?;
     }
     Ok(())
 }
 
 /// Prints a result table for the puts of 1 client only.
 pub fn measure_sequential_puts(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
-    begin(all)?;
-    row(all, Request::Put, 1, parameters)
+    fill_and_print_heading(all)?;
+    print_row(all, Request::Put, 1, parameters)
 }
 
 /// Puts all keys and prints the table header.
-fn begin(all: &[Servers]) -> Result<(), Failure> {
+fn fill_and_print_heading(all: &[Servers]) -> Result<(), Failure> {
     for servers in all.iter().filter(|servers| !servers.is_ceiling()) {
         let fill =
             async { put_all(Client::many(&servers.leader().await?, 64).await?, KEYS, key, VALUE).await };
@@ -61,15 +61,26 @@ fn names(all: &[Servers]) -> Vec<&'static str> {
     all.iter().map(|servers| servers.name).collect()
 }
 
-fn row(all: &[Servers], request: Request, clients: usize, parameters: &Parameters) -> Result<(), Failure> {
+fn print_row(
+    all: &[Servers],
+    request: Request,
+    clients: usize,
+    parameters: &Parameters,
+) -> Result<(), Failure> {
     let mut costs = vec![Costs::default(); all.len()];
-    let rounds = Rounds::run(&names(all), parameters.rounds, |it| {
-        let rate = runtime()?.block_on(run_round(&all[it], request, clients, parameters, &mut costs[it]))?;
-        all[it].settle(parameters.settle_timeout).map(|()| rate)
+    let rounds = Rounds::run(&names(all), parameters.rounds, |server_index| {
+        let rate = runtime()?.block_on(run_round(
+            &all[server_index],
+            request,
+            clients,
+            parameters,
+            &mut costs[server_index],
+        ))?;
+        all[server_index].settle(parameters.settle_timeout).map(|()| rate)
     })?;
     print!("| {} | {clients} |", if request == Request::Put { "puts" } else { "linearizable gets" });
-    for (it, Costs { p99_ms, cpu_us }) in costs.iter().enumerate() {
-        print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(it)), median(p99_ms), median(cpu_us));
+    for (server_index, Costs { p99_ms, cpu_us }) in costs.iter().enumerate() {
+        print!(" {} ({:.2}; {:.0}) |", rate(rounds.median(server_index)), median(p99_ms), median(cpu_us));
     }
     (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
     println!();

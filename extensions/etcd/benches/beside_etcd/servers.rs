@@ -28,7 +28,8 @@ pub struct Program {
     pub flag: String,
 }
 
-/// The processes of a 3-member cluster or of a no-op server. Dropping the value kills them.
+/// The processes of a 3-member cluster, or of the "ceiling": a no-op server that gives an upper bound for throughput. Dropping the value
+/// kills the processes.
 pub struct Servers {
     pub name: &'static str,
     urls: Vec<String>,
@@ -134,7 +135,7 @@ impl Servers {
     /// Returns the highest value of the memory figure `kind` (such as `VmRSS:`) among the processes, in GB.
     pub fn gigabytes(&self, kind: &str) -> Result<f64, Failure> {
         let most =
-            self.processes().try_fold(0, |most, process| memory(process, kind).map(|own| own.max(most)));
+            self.processes().try_fold(0, |most, process| memory(process, kind).map(|bytes| bytes.max(most)));
         Ok(most? as f64 / 1e9)
     }
 }

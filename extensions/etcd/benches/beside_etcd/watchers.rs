@@ -23,20 +23,21 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Prints the result table. `all` starts with `quorate-etcd` and ends with the no-op server.
 pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> {
     let names: Vec<_> = all.iter().map(|servers| servers.name).collect();
-    println!("\nEvents per second (µs of processor time that all members take for one):");
+    println!("\nEvents per second (µs of processor time that all members take for one event):");
     heading_with_ratios(&["watchers", "on each stream"], &names);
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {
         let (events, mut cpu_us) =
             ((parameters.watchers * parameters.puts) as f64, vec![Vec::new(); all.len()]);
-        let rounds = Rounds::run(&names, parameters.rounds, |it| {
-            let before = all[it].cpu_time()?;
-            let time = runtime()?.block_on(follow(&all[it], per_stream, parameters))?;
-            cpu_us[it].push(all[it].cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
-            all[it].settle(parameters.settle_timeout).map(|()| events / time.as_secs_f64())
+        let rounds = Rounds::run(&names, parameters.rounds, |server_index| {
+            let before = all[server_index].cpu_time()?;
+            let time = runtime()?.block_on(run_round(&all[server_index], per_stream, parameters))?;
+            cpu_us[server_index]
+                .push(all[server_index].cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6 / events);
+            all[server_index].settle(parameters.settle_timeout).map(|()| events / time.as_secs_f64())
         })?;
         print!("| {} | {per_stream} |", rate(parameters.watchers as f64));
-        for (it, cpu_us) in cpu_us.iter().enumerate() {
-            print!(" {} ({:.2}) |", rate(rounds.median(it)), median(cpu_us));
+        for (server_index, cpu_us) in cpu_us.iter().enumerate() {
+            print!(" {} ({:.2}) |", rate(rounds.median(server_index)), median(cpu_us));
         }
         (1..all.len()).for_each(|other| print!(" {:.2} |", rounds.ratio(0, &[other])));
         println!();
@@ -44,7 +45,11 @@ pub fn measure(all: &[Servers], parameters: &Parameters) -> Result<(), Failure> 
     Ok(())
 }
 
-async fn follow(servers: &Servers, per_stream: usize, parameters: &Parameters) -> Result<Duration, Failure> {
+async fn run_round(
+    servers: &Servers,
+    per_stream: usize,
+    parameters: &Parameters,
+) -> Result<Duration, Failure> {
     let (url, mut streams) = (servers.leader().await?, JoinSet::new());
     let create = WatchCreateRequest {
         key: "watched/".into(),
@@ -59,7 +64,7 @@ async fn follow(servers: &Servers, per_stream: usize, parameters: &Parameters) -
             for _ in requests {
                 receive(&mut responses).await?;
             }
-            streams.spawn(count(responses, requests.len() * parameters.puts));
+            streams.spawn(receive_events(responses, requests.len() * parameters.puts));
         }
     }
     // The writers run on their own thread, so that they do not wait for the watchers.
@@ -73,9 +78,14 @@ async fn follow(servers: &Servers, per_stream: usize, parameters: &Parameters) -
     Ok(begin.elapsed())
 }
 
-async fn count(mut responses: Streaming<WatchResponse>, mut left: usize) -> Result<(), Failure> {
-    while left > 0 {
-        left = left.checked_sub(receive(&mut responses).await?.events.len()).ok_or("an event came twice")?;
+async fn receive_events(
+    mut responses: Streaming<WatchResponse>,
+    mut remaining: usize,
+) -> Result<(), Failure> {
+    while remaining > 0 {
+        remaining = remaining
+            .checked_sub(receive(&mut responses).await?.events.len())
+            .ok_or("an event came twice")?;
     }
     Ok(())
 }

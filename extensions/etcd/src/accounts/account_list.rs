@@ -20,12 +20,12 @@ impl Accounts {
     }
 
     /// Builds accounts with a revision of at least `revision`. A signing `key` enables authentication, which requires the user `root`.
-    pub(crate) fn of(
+    pub(crate) fn from_list(
         account_list: AccountList,
         revision: u64,
         key: Option<Hidden<[u8; 32]>>,
     ) -> Result<Self, AccountRefusal> {
-        // Snapshots omit accounts at revision 1.
+        // Revision 1 means that no account was ever added, and the state machine's snapshots then omit the accounts.
         let revision = revision.max(if account_list == AccountList::default() { 1 } else { 2 });
         let users = account_list.users.into_iter().map(|(name, (password, roles))| {
             (name, User { password, since: revision, roles, ..User::default() })
@@ -35,7 +35,7 @@ impl Accounts {
         if let Some(key) = key {
             accounts.enable(key)?;
         }
-        accounts.derive();
+        accounts.recompute_derived();
         Ok(accounts)
     }
 }

@@ -61,14 +61,14 @@ impl Accounts {
         }
         if self.apply(change)? {
             self.revision += 1;
-            self.derive();
+            self.recompute_derived();
         }
         Ok(())
     }
 
     /// Applies a change without updating the revision or the derived fields. Returns true if anything changed.
     fn apply(&mut self, change: AccountChange) -> Result<bool, AccountRefusal> {
-        let next = self.revision + 1;
+        let next_revision = self.revision + 1;
         match change {
             AccountChange::Enable { key } => return self.enable(key),
             AccountChange::Disable => return Ok(self.key.take().is_some()),
@@ -77,7 +77,7 @@ impl Accounts {
             }
             AccountChange::AddUser { name, .. } if name.is_empty() => return Err(AccountRefusal::NoName),
             AccountChange::AddUser { name, password } => {
-                let user = User { password, since: next, ..User::default() };
+                let user = User { password, since: next_revision, ..User::default() };
                 add(&mut self.users, name, user, AccountRefusal::UserExists)?;
             }
             AccountChange::DeleteUser { name } => {
@@ -85,19 +85,19 @@ impl Accounts {
                 self.users.remove(&name).ok_or(AccountRefusal::NoUser)?;
             }
             AccountChange::SetPassword { name, password } => {
-                let user = self.user(&name)?;
+                let user = self.user_mut(&name)?;
                 // A user that was created without a password stays without a password.
                 user.password = user.password.is_some().then_some(password);
-                user.since = next;
+                user.since = next_revision;
             }
             AccountChange::GrantRole { user, role } => {
                 let is_role = role == ROOT || self.roles.contains_key(&role);
-                let user = self.user(&user)?;
+                let user = self.user_mut(&user)?;
                 return if is_role { Ok(user.roles.insert(role)) } else { Err(AccountRefusal::NoRole) };
             }
             AccountChange::RevokeRole { user, role } => {
                 self.protect_root(user == ROOT && role == ROOT)?;
-                let is_revoked = self.user(&user)?.roles.remove(&role);
+                let is_revoked = self.user_mut(&user)?.roles.remove(&role);
                 return if is_revoked { Ok(true) } else { Err(AccountRefusal::RoleNotGranted) };
             }
             AccountChange::AddRole { name } if name.is_empty() => return Err(AccountRefusal::UnnamedRole),
@@ -141,12 +141,12 @@ impl Accounts {
         if is_removed && self.is_enabled() { Err(AccountRefusal::RootNeeded) } else { Ok(()) }
     }
 
-    fn user(&mut self, name: &str) -> Result<&mut User, AccountRefusal> {
+    fn user_mut(&mut self, name: &str) -> Result<&mut User, AccountRefusal> {
         self.users.get_mut(name).ok_or(AccountRefusal::NoUser)
     }
 
     /// Recomputes each user's permitted ranges and the size estimate. Must be called after every change to users or roles.
-    pub(crate) fn derive(&mut self) {
+    pub(crate) fn recompute_derived(&mut self) {
         let permission = |(key, end): &(Bytes, Bytes)| key.len() + end.len() + ITEM_BYTES;
         let role = |(name, role): (&String, &Role)| {
             name.len() + ITEM_BYTES + role.keys().map(permission).sum::<usize>()

@@ -17,7 +17,7 @@ pub enum Caller {
     Password { user: String, since: u64 },
     /// A user identified by a client certificate.
     Certificate { user: String },
-    /// An unauthenticated client whose token is invalid or has expired.
+    /// A client whose token is invalid or has expired (etcd's "invalid auth token").
     Stranger,
     /// The server itself, which advances lease time, compacts the history and deletes the keys of abandoned lock requests.
     Server,

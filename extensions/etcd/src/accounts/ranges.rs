@@ -20,14 +20,14 @@ impl Ranges {
         let before = self.0.range::<[u8], _>((Unbounded, Included(&start[..]))).next_back();
         if let Some((first, limit)) = before.filter(|(_, limit)| reaches(limit.as_ref(), &start)) {
             start = first.clone();
-            end = later(end, limit.clone());
+            end = max_end(end, limit.clone());
         }
         // Merge the ranges that start within the new range. Each merge may extend it over further ranges.
         while let Some((next, _)) = self.0.range::<[u8], _>((Included(&start[..]), Unbounded)).next()
             && reaches(end.as_ref(), next)
         {
             let next = next.clone();
-            end = later(end, self.0.remove(&next).flatten());
+            end = max_end(end, self.0.remove(&next).flatten());
         }
         self.0.insert(start, end);
     }
@@ -55,7 +55,7 @@ fn reaches(end: Option<&Bytes>, key: &Bytes) -> bool {
 }
 
 /// Returns the greater of 2 range ends, where `None` is unbounded.
-fn later(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
+fn max_end(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
     Some(one?.max(other?))
 }
 
@@ -89,7 +89,7 @@ mod tests {
         ]
     }
 
-    fn added(ranges: &[KeyRange]) -> Ranges {
+    fn ranges_of(ranges: &[KeyRange]) -> Ranges {
         let mut all = Ranges::default();
         for range in ranges {
             let (Included(start), end) = range.bounds() else { panic!("{range:?}") };
@@ -106,18 +106,19 @@ mod tests {
     proptest! {
         /// Compares with a model that checks each key separately.
         #[test]
-        fn cover_random_ranges_matches_per_key_model(ranges in vec(range(), 0..6), asked in range()) {
+        fn cover_random_ranges_matches_per_key_model(ranges in vec(range(), 0..6), queried in range()) {
             let is_permitted = |key: &Vec<u8>| ranges.iter().any(|range| range.contains(key));
-            let mut asked_keys = keys().into_iter().filter(|key| asked.contains(key)).peekable();
-            prop_assume!(asked_keys.peek().is_some());
-            prop_assert_eq!(added(&ranges).cover(&asked), asked_keys.all(|key| is_permitted(&key)));
+            let mut queried_keys = keys().into_iter().filter(|key| queried.contains(key)).peekable();
+            prop_assume!(queried_keys.peek().is_some());
+            prop_assert_eq!(ranges_of(&ranges).cover(&queried), queried_keys.all(|key| is_permitted(&key)));
         }
     }
 
     #[test]
     fn cover_range_exceeding_permissions_is_false() {
-        let ranges = added(&[KeyRange::between("b", "d"), KeyRange::key("d"), KeyRange::starting_at("x")]);
-        for (asked, is_covered) in [
+        let ranges =
+            ranges_of(&[KeyRange::between("b", "d"), KeyRange::key("d"), KeyRange::starting_at("x")]);
+        for (queried, is_covered) in [
             (KeyRange::between("b", "d"), true),
             (KeyRange::between("b", "d\0"), true),
             (KeyRange::between("b", "d\0\0"), false),
@@ -128,7 +129,7 @@ mod tests {
             (KeyRange::all(), false),
             (KeyRange::between("d\0", "a"), false),
         ] {
-            assert_eq!(ranges.cover(&asked), is_covered, "{asked:?}");
+            assert_eq!(ranges.cover(&queried), is_covered, "{queried:?}");
         }
     }
 }

@@ -47,7 +47,7 @@ impl Action {
         let mut flags = Flags::default();
         let mut arguments = arguments.into_iter().peekable();
         let is_local = arguments.next_if(|word| word == "local").is_some();
-        let restored = match arguments.next_if(|word| word == "restore") {
+        let snapshot_file = match arguments.next_if(|word| word == "restore") {
             Some(_) => Some(arguments.next().ok_or("restore needs a file: restore FILE --name=...")?),
             None => None,
         };
@@ -89,7 +89,7 @@ impl Action {
                 None => flags.warnings.push(format!("{variable} names no flag, and is ignored")),
             }
         }
-        Ok(match restored {
+        Ok(match snapshot_file {
             Some(file) => Self::Restore(file.into(), flags),
             None if is_local => Self::Local(flags),
             None => Self::Member(flags),
@@ -176,7 +176,7 @@ impl Flags {
 
     /// Returns these flags with `name` set to `value`.
     #[must_use]
-    fn with(mut self, name: &'static str, value: String) -> Self {
+    fn with_value(mut self, name: &'static str, value: String) -> Self {
         debug_assert!(TABLE.iter().any(|entry| entry.name == name));
         self.values.insert(name, value);
         self

@@ -103,7 +103,7 @@ impl Settings {
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
-    pub fn of(flags: &Flags) -> Result<Self, String> {
+    pub fn from_flags(flags: &Flags) -> Result<Self, String> {
         let name = flags.value("name").to_owned();
         let client_listeners = list("listen-client-urls", flags.value("listen-client-urls"))?;
         let peer_listeners = list("listen-peer-urls", flags.value("listen-peer-urls"))?;
@@ -155,13 +155,14 @@ impl Settings {
         let member = |(name, port): (&str, u16)| {
             let (client, peer) =
                 (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-            let flags = flags.clone().with("name", name.to_owned());
-            let flags =
-                flags.with("initial-cluster", cluster.clone()).with("initial-cluster-state", "new".into());
-            let flags = flags.with("listen-client-urls", client).with("listen-peer-urls", peer);
-            let flags = flags.with("advertise-client-urls", String::new());
-            let flags = flags.with("initial-advertise-peer-urls", String::new());
-            Self::of(&flags).map(|settings| Self { data: data.join(name), ..settings })
+            let flags = flags.clone().with_value("name", name.to_owned());
+            let flags = flags
+                .with_value("initial-cluster", cluster.clone())
+                .with_value("initial-cluster-state", "new".into());
+            let flags = flags.with_value("listen-client-urls", client).with_value("listen-peer-urls", peer);
+            let flags = flags.with_value("advertise-client-urls", String::new());
+            let flags = flags.with_value("initial-advertise-peer-urls", String::new());
+            Self::from_flags(&flags).map(|settings| Self { data: data.join(name), ..settings })
         };
         ports.into_iter().map(member).collect()
     }
@@ -190,19 +191,19 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Str
         members.push((name.to_owned(), peer_urls.to_vec()));
     }
     let id = |urls: &[String]| member_id(&cluster, urls);
-    let own = members.iter().find(|(listed, _)| listed == name).ok_or_else(|| {
+    let (_, listed_urls) = members.iter().find(|(listed, _)| listed == name).ok_or_else(|| {
         format!("--initial-cluster does not list this member; add {name}={}", peer_urls.join(","))
     })?;
-    if id(&own.1) != id(peer_urls) {
+    if id(listed_urls) != id(peer_urls) {
         return Err(format!(
-            "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}; write the same",
-            own.1.join(","),
+            "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}; write the same URLs in both",
+            listed_urls.join(","),
             peer_urls.join(",")
         ));
     }
-    let own = id(&own.1);
+    let own_id = id(listed_urls);
     let members: Vec<_> = members.iter().map(|(_, urls)| (id(urls), address(&urls[0]).to_owned())).collect();
-    Ok(Origin { id: own, joins, members, cluster })
+    Ok(Origin { id: own_id, joins, members, cluster })
 }
 
 fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
@@ -241,13 +242,15 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
 }
 
 fn retention(flags: &Flags) -> Result<Option<Retention>, String> {
-    let (mode, kept) = (flags.value("auto-compaction-mode"), flags.value("auto-compaction-retention"));
-    let wrong = |form: &str| format!("--auto-compaction-retention={kept}: write {form}");
-    let retention = match (mode, kept.parse::<u64>()) {
+    let (mode, amount) = (flags.value("auto-compaction-mode"), flags.value("auto-compaction-retention"));
+    let invalid = |form: &str| format!("--auto-compaction-retention={amount}: write {form}");
+    let retention = match (mode, amount.parse::<u64>()) {
         ("periodic", Ok(hours)) => Retention::Time(Duration::from_secs(hours.saturating_mul(3600))),
-        ("periodic", Err(_)) => Retention::Time(duration(kept).ok_or_else(|| wrong("a time, such as 30m"))?),
+        ("periodic", Err(_)) => {
+            Retention::Time(duration(amount).ok_or_else(|| invalid("a time, such as 30m"))?)
+        }
         ("revision", Ok(revisions)) => Retention::Revisions(revisions),
-        ("revision", Err(_)) => return Err(wrong("a number of revisions, such as 1000")),
+        ("revision", Err(_)) => return Err(invalid("a number of revisions, such as 1000")),
         _ => return Err(format!("--auto-compaction-mode={mode}: write periodic or revision")),
     };
     let is_off = matches!(retention, Retention::Time(Duration::ZERO) | Retention::Revisions(0));

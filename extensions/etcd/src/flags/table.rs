@@ -52,13 +52,13 @@ const fn refused_switch(name: &'static str, remedy: &'static str) -> Entry {
     Entry { name, is_switch: true, effect: Effect::Refused(remedy) }
 }
 
-const NO_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
-const EVERY_PEER: &str =
+const NO_DATABASE_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
+const NO_PEER_FILTER: &str =
     "every certificate that --peer-trusted-ca-file signed is admitted; give --peer-secret-file as well";
 const ONE_PEER_CERTIFICATE: &str = "give --peer-cert-file a certificate that is valid for server and client";
 const TLS_1_3: &str = "clients and members use TLS 1.3";
 const NO_DISCOVERY: &str = "list the members with --initial-cluster";
-const ALWAYS: &str = "this is always enabled";
+const ALWAYS_ENABLED: &str = "this is always enabled";
 const STANDARD_ERROR: &str = "lines go to standard error";
 const NO_TRACES: &str = "requests are not traced";
 const NO_VERSION_2: &str = "there is no version 2 of the interface; use version 3";
@@ -129,15 +129,15 @@ pub(super) const TABLE: &[Entry] = &[
     deprecated_switch("busy-poll", "members do not busy-poll"),
     supported("log-level", "info", "error, warn, info, debug or trace"),
     ignored("snapshot-count", "a snapshot is taken after 256 MiB of log"),
-    ignored("max-snapshots", NO_FILE),
-    ignored("max-wals", NO_FILE),
+    ignored("max-snapshots", NO_DATABASE_FILE),
+    ignored("max-wals", NO_DATABASE_FILE),
     ignored("quota-backend-bytes", "there is no quota; the state must fit into memory"),
-    ignored("backend-batch-interval", NO_FILE),
-    ignored("backend-batch-limit", NO_FILE),
-    ignored("backend-bbolt-freelist-type", NO_FILE),
-    ignored("bootstrap-defrag-threshold-megabytes", NO_FILE),
-    ignored_switch("txn-mode-write-with-shared-buffer", NO_FILE),
-    ignored_switch("stop-grpc-service-on-defrag", NO_FILE),
+    ignored("backend-batch-interval", NO_DATABASE_FILE),
+    ignored("backend-batch-limit", NO_DATABASE_FILE),
+    ignored("backend-bbolt-freelist-type", NO_DATABASE_FILE),
+    ignored("bootstrap-defrag-threshold-megabytes", NO_DATABASE_FILE),
+    ignored_switch("txn-mode-write-with-shared-buffer", NO_DATABASE_FILE),
+    ignored_switch("stop-grpc-service-on-defrag", NO_DATABASE_FILE),
     ignored("snapshot-catchup-entries", "16 MiB of log are kept behind a snapshot"),
     ignored("max-learners", "there may be 1024 members, learners included"),
     ignored("wait-cluster-ready-timeout", "clients are accepted once the cluster works"),
@@ -149,15 +149,15 @@ pub(super) const TABLE: &[Entry] = &[
     ignored("grpc-keepalive-min-time", "clients may ping at any rate"),
     ignored("grpc-keepalive-interval", "idle connections are pinged after 30 seconds"),
     ignored("grpc-keepalive-timeout", "a ping times out after 30 seconds"),
-    ignored("watch-progress-notify-interval", "it is 5 seconds, as Kubernetes expects"),
+    ignored("watch-progress-notify-interval", "the interval is 5 seconds, as Kubernetes expects"),
     ignored("warning-apply-duration", "slow commands are not logged"),
     ignored("warning-unary-request-duration", "slow requests are not logged"),
     ignored("compaction-batch-limit", "later writes free compacted history incrementally"),
     ignored("compaction-sleep-interval", "later writes free compacted history incrementally"),
     ignored("corrupt-check-time", "members whose data differs stop by themselves"),
     ignored("compact-hash-check-time", "members whose data differs stop by themselves"),
-    ignored("feature-gates", "what it switches belongs to etcd's own storage"),
-    ignored("logger", ALWAYS),
+    ignored("feature-gates", "the feature gates concern etcd's own storage"),
+    ignored("logger", ALWAYS_ENABLED),
     ignored("log-format", "the log is plain text"),
     ignored("log-outputs", STANDARD_ERROR),
     ignored("log-rotation-config-json", STANDARD_ERROR),
@@ -172,9 +172,9 @@ pub(super) const TABLE: &[Entry] = &[
     ignored("auth-token", "members sign tokens with a key that they share"),
     ignored("cors", "there is no JSON interface"),
     ignored("host-whitelist", "there is no JSON interface"),
-    ignored_switch("socket-reuse-address", ALWAYS),
-    ignored_switch("pre-vote", ALWAYS),
-    ignored_switch("strict-reconfig-check", ALWAYS),
+    ignored_switch("socket-reuse-address", ALWAYS_ENABLED),
+    ignored_switch("pre-vote", ALWAYS_ENABLED),
+    ignored_switch("strict-reconfig-check", ALWAYS_ENABLED),
     ignored_switch("initial-election-tick-advance", "elections begin at once"),
     ignored_switch("initial-corrupt-check", "each record is checked when it is read"),
     ignored_switch("compact-hash-check-enabled", "members whose data differs stop by themselves"),
@@ -199,15 +199,15 @@ pub(super) const TABLE: &[Entry] = &[
         "revoked certificates are not looked up; sign new ones with another authority",
     ),
     refused("client-cert-allowed-hostname", "every certificate that --trusted-ca-file signed is admitted"),
-    refused("peer-crl-file", EVERY_PEER),
-    refused("peer-cert-allowed-cn", EVERY_PEER),
-    refused("peer-cert-allowed-hostname", EVERY_PEER),
+    refused("peer-crl-file", NO_PEER_FILTER),
+    refused("peer-cert-allowed-cn", NO_PEER_FILTER),
+    refused("peer-cert-allowed-hostname", NO_PEER_FILTER),
     refused("peer-client-cert-file", ONE_PEER_CERTIFICATE),
     refused("peer-client-key-file", ONE_PEER_CERTIFICATE),
-    ignored_switch("peer-skip-client-san-verification", ALWAYS),
-    ignored("client-cert-file", "the server is no client of its own"),
-    ignored("client-key-file", "the server is no client of its own"),
-    ignored("self-signed-cert-validity", "it makes no certificates"),
+    ignored_switch("peer-skip-client-san-verification", ALWAYS_ENABLED),
+    ignored("client-cert-file", "the server opens no client connections to itself"),
+    ignored("client-key-file", "the server opens no client connections to itself"),
+    ignored("self-signed-cert-validity", "the server generates no certificates"),
     ignored("cipher-suites", TLS_1_3),
     ignored("tls-min-version", TLS_1_3),
     ignored("tls-max-version", TLS_1_3),
@@ -221,7 +221,7 @@ pub(super) const TABLE: &[Entry] = &[
     refused_switch("enable-v2", NO_VERSION_2),
     refused("enable-v2v3", NO_VERSION_2),
     refused_switch("enable-grpc-gateway", "there is no JSON interface; use gRPC"),
-    refused_switch("unsafe-no-fsync", "what is acknowledged is on the disk"),
+    refused_switch("unsafe-no-fsync", "every acknowledged write is synced to disk"),
     refused_switch("force-new-cluster", "see docs/recovery.md for what to do when a majority is lost"),
 ];
 

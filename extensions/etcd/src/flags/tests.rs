@@ -18,7 +18,7 @@ fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, Strin
 }
 
 fn settings(arguments: &[&str]) -> Result<Settings, String> {
-    Settings::of(&read(arguments, &[])?)
+    Settings::from_flags(&read(arguments, &[])?)
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn flag_in_any_spelling_is_parsed() {
     assert_eq!(
         (both.value("name"), both.value("election-timeout")),
         ("n1", "500"),
-        "a flag beats a variable"
+        "a flag takes precedence over a variable"
     );
 }
 
@@ -54,7 +54,7 @@ fn busy_poll_flag_is_validated_and_only_warns() {
         let flags = read(&[flag], &[("ETCD_BUSY_POLL", "overridden")]).unwrap();
         assert_eq!(flags.warnings.len(), warnings, "{flag}");
         assert!(flags.warnings.iter().all(|warning| warning.contains("is deprecated and has no effect")));
-        assert_eq!(Settings::of(&flags).unwrap().server, default, "{flag}");
+        assert_eq!(Settings::from_flags(&flags).unwrap().server, default, "{flag}");
     }
     assert_eq!(settings(&["--busy-poll=off"]).unwrap_err(), r#"--busy-poll is "off": write true or false"#);
 }
@@ -91,7 +91,7 @@ fn helm_chart_flags_are_parsed() {
 
 #[test]
 fn invalid_flag_error_names_flag_and_remedy() {
-    for (arguments, named) in [
+    for (arguments, expected) in [
         (&["--lisen-client-urls=http://a:1"][..], "--lisen-client-urls is no flag"),
         (&["--cert-file=server.crt"], "write https:// in --listen-client-urls"),
         (&["--auto-tls"], "--auto-tls is not supported"),
@@ -118,7 +118,7 @@ fn invalid_flag_error_names_flag_and_remedy() {
         (&["--auto-compaction-retention=soon"], "write a time, such as 30m"),
     ] {
         let refused = settings(arguments).unwrap_err();
-        assert!(refused.contains(named), "{refused}");
+        assert!(refused.contains(expected), "{refused}");
     }
     assert!(read(&["--help"], &[]).unwrap_err().contains("--initial-cluster "));
 }
@@ -198,7 +198,7 @@ proptest! {
         host in "[a-z][a-z0-9-]{0,8}", port in 1..u16::MAX, is_uppercase: bool, slash in "/?", spaces in " {0,2}"
     ) {
         let scheme = if is_uppercase { "HTTP" } else { "http" };
-        let typed = url::list("name", &format!("{spaces}{scheme}://{host}:{port}{slash}{spaces},"));
-        prop_assert_eq!(typed, Ok(vec![format!("http://{host}:{port}")]));
+        let parsed = url::list("name", &format!("{spaces}{scheme}://{host}:{port}{slash}{spaces},"));
+        prop_assert_eq!(parsed, Ok(vec![format!("http://{host}:{port}")]));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use coordination::Revision;
 
-/// The contenders with pending requests on this member, by queue key.
+/// The contenders (clients that wait for a lock or an election) on this member, by their key `NAME/LEASE` in the wait queue.
 pub(crate) type Contenders = Mutex<HashMap<Bytes, Contender>>;
 
 /// The pending requests for 1 queue key. There can be several, because a client may retry before its cancelled request has ended.

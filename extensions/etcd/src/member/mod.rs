@@ -195,7 +195,8 @@ impl Member {
         }
         let measures_time = &self.shared.measures_time;
         if matches!(command, coordination::Command::Grant { .. }) && !measures_time.load(Ordering::Relaxed) {
-            // Switch to measured time first, or the first lease would start on wall clocks. Members of an earlier version support only those.
+            // Switch leases to monotonic time first, or the first lease would start on log time, which follows wall clocks. Members of an
+            // earlier version support only log time, and the switch is then refused.
             match self.node().propose(coordination::Command::MEASURE.into()).await {
                 Ok(_) => measures_time.store(true, Ordering::Relaxed),
                 Err(Error::Refused { .. }) => {}
@@ -291,6 +292,6 @@ mod tests {
         let (one, two) = ("http://10.0.0.1:2380", "http://10.0.0.2:2380");
         assert_eq!(id("a", &[one, two]), id("a", &[two, "http://10.0.0.1:2380/"]));
         assert_ne!(id("a", &[one]), id("a", &[two]));
-        assert_ne!(id("a", &[one]), id("b", &[one]), "another cluster's");
+        assert_ne!(id("a", &[one]), id("b", &[one]), "the ID depends on the cluster");
     }
 }

@@ -24,7 +24,7 @@ impl Passwords {
             BcryptError::Truncation(_) => {
                 Status::invalid_argument("etcdserver: a password has at most 72 bytes")
             }
-            other => Status::internal(format!("no password can be hashed: {other}")),
+            other => Status::internal(format!("the password cannot be hashed: {other}")),
         })
     }
 

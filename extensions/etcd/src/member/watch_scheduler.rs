@@ -50,7 +50,7 @@ impl WatchScheduler {
     }
 
     /// Registers a stream and returns its waker.
-    pub(crate) fn join(&self) -> ScheduledWaker {
+    pub(crate) fn register(&self) -> ScheduledWaker {
         let (task, is_queued, watchers) = Default::default();
         let stream = Arc::new(QueuedStream { task, is_queued, watchers, queue: self.0.clone() });
         ScheduledWaker { waker: stream.clone().into(), stream }
@@ -110,7 +110,7 @@ mod tests {
         let (scheduler, wake_in_batches) = WatchScheduler::new();
         let mut wake_in_batches = pin!(wake_in_batches);
         let streams: Vec<_> =
-            (0..=STREAMS_PER_BATCH).map(|_| (scheduler.join(), Arc::<Task>::default())).collect();
+            (0..=STREAMS_PER_BATCH).map(|_| (scheduler.register(), Arc::<Task>::default())).collect();
         let event_for = |(waker, task): &(ScheduledWaker, Arc<Task>)| {
             waker.context(&Context::from_waker(&task.clone().into()), 4).waker().wake_by_ref();
         };

@@ -11,10 +11,10 @@ pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let mut parts = parsed.roots.first()?.subject.as_ref();
     let mut name = None;
     // A subject is a sequence of sets of (type, text) pairs.
-    while let Some((SET, mut set)) = value(&mut parts) {
-        while let Some((SEQUENCE, mut pair)) = value(&mut set) {
-            if value(&mut pair) == Some((OBJECT_IDENTIFIER, COMMON_NAME)) {
-                name = value(&mut pair).and_then(|(_, text)| str::from_utf8(text).ok());
+    while let Some((SET, mut set)) = take_der_value(&mut parts) {
+        while let Some((SEQUENCE, mut pair)) = take_der_value(&mut set) {
+            if take_der_value(&mut pair) == Some((OBJECT_IDENTIFIER, COMMON_NAME)) {
+                name = take_der_value(&mut pair).and_then(|(_, text)| str::from_utf8(text).ok());
             }
         }
     }
@@ -29,7 +29,7 @@ const SET: u8 = 0x31;
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 
 /// Consumes the next DER value of `from`, and returns its tag and content.
-fn value<'a>(from: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
+fn take_der_value<'a>(from: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     let (&[tag, length], mut rest) = from.split_first_chunk()?;
     let mut length = usize::from(length);
     if length > 0x7f {
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn common_name_among_other_attributes_is_found() {
-        let named = |names: &[&str]| {
+        let name_of = |names: &[&str]| {
             let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
             params.distinguished_name = rcgen::DistinguishedName::new();
             params.distinguished_name.push(DnType::OrganizationName, "x".repeat(200));
@@ -61,16 +61,16 @@ mod tests {
             let key = KeyPair::generate().unwrap();
             common_name(params.self_signed(&key).unwrap().der())
         };
-        assert_eq!(named(&["åsa"]).as_deref(), Some("åsa"));
-        assert_eq!(named(&[]), None);
-        assert_eq!(named(&[""]), None);
+        assert_eq!(name_of(&["åsa"]).as_deref(), Some("åsa"));
+        assert_eq!(name_of(&[]), None);
+        assert_eq!(name_of(&[""]), None);
     }
 
     proptest! {
         #[test]
         fn der_parser_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
             let mut left = &bytes[..];
-            while value(&mut left).is_some() {}
+            while take_der_value(&mut left).is_some() {}
             prop_assert!(left.len() <= bytes.len());
         }
     }

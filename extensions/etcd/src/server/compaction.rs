@@ -18,21 +18,22 @@ pub enum Retention {
 }
 
 /// The shortest and the longest interval between compactions.
-const INTERVAL_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// Compacts the history periodically until the node stops. Only the leader proposes; followers record revisions in case they become leader.
 pub(crate) async fn compact(member: Member, retention: Retention) {
-    let every = match retention {
-        Retention::Time(time) => (time / 10).clamp(INTERVAL_LIMITS.0, INTERVAL_LIMITS.1),
-        Retention::Revisions(_) => INTERVAL_LIMITS.1,
+    let interval = match retention {
+        Retention::Time(time) => (time / 10).clamp(INTERVAL_MIN, INTERVAL_MAX),
+        Retention::Revisions(_) => INTERVAL_MAX,
     };
     let mut samples = RevisionSamples::default();
     while member.status().borrow().stopped.is_none() {
-        sleep(every).await;
+        sleep(interval).await;
         let newest = member.watches().revision();
         let upto = match retention {
-            Retention::Time(time) => samples.before(time, newest, Instant::now()),
-            Retention::Revisions(kept) => newest.0.checked_sub(kept).map(Revision),
+            Retention::Time(time) => samples.record_and_expire(time, newest, Instant::now()),
+            Retention::Revisions(count) => newest.0.checked_sub(count).map(Revision),
         };
         let leads = member.node().known_leader() == Some(member.node().id());
         if let Some(upto) = upto.filter(|upto| leads && *upto > Revision::ZERO) {
@@ -48,7 +49,7 @@ struct RevisionSamples(VecDeque<(Instant, Revision)>);
 
 impl RevisionSamples {
     /// Records `newest`, then removes the samples that are at least `time` old and returns the newest removed revision.
-    fn before(&mut self, time: Duration, newest: Revision, now: Instant) -> Option<Revision> {
+    fn record_and_expire(&mut self, time: Duration, newest: Revision, now: Instant) -> Option<Revision> {
         self.0.push_back((now, newest));
         let mut found = None;
         while let Some((at, revision)) = self.0.front()
@@ -70,7 +71,9 @@ mod tests {
         let (mut samples, begin) = (RevisionSamples::default(), Instant::now());
         let mut before = |seconds, revision| {
             let now = begin + Duration::from_secs(seconds);
-            samples.before(Duration::from_secs(10), Revision(revision), now).map(|revision| revision.0)
+            samples
+                .record_and_expire(Duration::from_secs(10), Revision(revision), now)
+                .map(|revision| revision.0)
         };
         assert_eq!([before(0, 2), before(5, 7), before(9, 8)], [None; 3]);
         assert_eq!(before(10, 9), Some(2));

@@ -29,12 +29,13 @@ pub(crate) async fn advance_lease_time(member: Member) {
 
 /// Advances the log time, by which tokens expire, until the node stops.
 pub(crate) async fn advance_token_time(member: Member) {
-    let (mut last, every) = (Instant::now(), TOKEN_TICK_INTERVAL_MAX.min(member.token_lifetime() / 10));
+    let (mut last_tick, interval) =
+        (Instant::now(), TOKEN_TICK_INTERVAL_MAX.min(member.token_lifetime() / 10));
     while member.status().borrow().stopped.is_none() {
         // Sleep only briefly, because this task keeps the node alive.
         sleep(Ticker::EVERY).await;
-        if last.elapsed() >= every && leads(&member) && member.accounts().is_enabled() {
-            last = Instant::now();
+        if last_tick.elapsed() >= interval && leads(&member) && member.accounts().is_enabled() {
+            last_tick = Instant::now();
             let _ = member.propose(Command::Tick).await;
         }
     }

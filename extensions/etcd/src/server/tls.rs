@@ -64,7 +64,7 @@ impl Tls {
         let Shared { certificate, key, authority, config } = &*self.shared;
         let mut config = config.lock().unwrap_or_else(PoisonError::into_inner);
         match load(certificate, key, authority.as_ref()) {
-            Ok(now) => *config = now,
+            Ok(reloaded) => *config = reloaded,
             Err(error) => tracing::warn!(
                 "the certificates for clients were not reloaded, so the previous certificates are used: {error}"
             ),
@@ -78,7 +78,7 @@ fn load(
     key: &Path,
     authority: Option<&PathBuf>,
 ) -> Result<Arc<ServerConfig>, TransportError> {
-    let own = Certificate::parse(&read(certificate)?, &read(key)?, "the member's")?;
+    let member_certificate = Certificate::parse(&read(certificate)?, &read(key)?, "the member's")?;
     let callers = match authority {
         Some(file) => callers(
             authorities(&read(file)?, "give the authority that signs the clients' certificates")?,
@@ -86,7 +86,7 @@ fn load(
         )?,
         None => WebPkiClientVerifier::no_client_auth(),
     };
-    let mut config = own.server(callers, PROTOCOLS[0])?;
+    let mut config = member_certificate.server(callers, PROTOCOLS[0])?;
     Arc::make_mut(&mut config).alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(config)
 }

@@ -21,11 +21,11 @@ pub(super) struct Database {
     pub(super) changes: Export,
     revision: Revision,
     /// All buckets except the keys. They are comparatively small.
-    others: Vec<(&'static str, Arc<[Entry]>)>,
+    small_buckets: Vec<(&'static str, Arc<[Entry]>)>,
 }
 
 impl Database {
-    pub(super) fn of(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
+    pub(super) fn new(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
         let (contents, account_list) = (store.contents(), accounts.account_list());
         let compacted = RevisionKey { revision: contents.compacted(), ..RevisionKey::default() };
         let compactions = schema::COMPACTIONS.into_iter().filter(|_| compacted.revision > Revision::ZERO);
@@ -33,7 +33,7 @@ impl Database {
             entry(schema::AUTH_ENABLED, vec![u8::from(accounts.is_enabled())]),
             entry(schema::AUTH_REVISION, accounts.revision().to_be_bytes().to_vec()),
         ];
-        let mut others = vec![
+        let mut small_buckets = vec![
             (schema::META, compactions.map(|key| entry(key, compacted.encode())).collect()),
             (schema::LEASES, leases(store)),
             (schema::AUTH, auth),
@@ -41,17 +41,17 @@ impl Database {
             (schema::ROLES, roles(&account_list)),
             (schema::CLUSTER, vec![entry(schema::CLUSTER_NAME, cluster.to_owned())]),
         ];
-        others.extend(schema::MEMBER_BUCKETS.map(|name| (name, Vec::new())));
-        let others = others.into_iter().map(|(name, entries)| (name, entries.into())).collect();
-        Self { changes: contents.export(), revision: contents.revision(), others }
+        small_buckets.extend(schema::MEMBER_BUCKETS.map(|name| (name, Vec::new())));
+        let small_buckets = small_buckets.into_iter().map(|(name, entries)| (name, entries.into())).collect();
+        Self { changes: contents.export(), revision: contents.revision(), small_buckets }
     }
 
     pub(super) fn buckets(&self) -> Vec<Bucket> {
-        let others =
-            self.others.iter().cloned().map(|(name, entries)| {
+        let small_buckets =
+            self.small_buckets.iter().cloned().map(|(name, entries)| {
                 Bucket::new(name, (0..entries.len()).map(move |at| entries[at].clone()))
             });
-        others.chain([Bucket::new(schema::KEYS, keys(self.changes.clone(), self.revision))]).collect()
+        small_buckets.chain([Bucket::new(schema::KEYS, keys(self.changes.clone(), self.revision))]).collect()
     }
 }
 

@@ -60,7 +60,7 @@ fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
         } else if key == schema::STORAGE_VERSION && !value.is_empty() && !value.starts_with(b"3.") {
             let version = value[..value.len().min(20)].escape_ascii();
             return Err(invalid_data(format!(
-                "it is of etcd {version}, and this program reads those of etcd 3"
+                "it is a snapshot of etcd {version}, and this program reads only snapshots of etcd 3"
             )));
         }
         Ok(())
@@ -90,13 +90,14 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
         imported.map_err(|failure| damaged(failure.0))
     })?;
     let store = import.finish(newest);
-    let (oldest, added) = (store.contents().compacted(), store.leases().count().saturating_sub(leases));
+    let (oldest, missing_leases) =
+        (store.contents().compacted(), store.leases().count().saturating_sub(leases));
     if oldest > compacted {
         warnings.push(format!("its history has gaps, so it was compacted at revision {oldest}"));
     }
-    if added > 0 {
+    if missing_leases > 0 {
         warnings.push(format!(
-            "its keys name {added} leases that it lacks; these now last until they are revoked"
+            "its keys name {missing_leases} leases that it lacks; these now last until they are revoked"
         ));
     }
     Ok(store)
@@ -127,7 +128,8 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
         }
         Ok(())
     })?;
-    // All members must start with the same key. It verifies no token, and the first login replaces it: see `services/auth/signing_key.rs`.
+    // Derive the token signing key from the file, because all members must start with the same key. That key verifies no token, and the
+    // first login replaces it: see `services/auth/signing_key.rs`.
     let mut key = Sha256::new_with_prefix(b"quorate-etcd: the key of tokens").chain_update(hash);
     reader.read(schema::USERS, |_, record| {
         key.update(record);
@@ -157,6 +159,6 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
         Ok(())
     })?;
     let key = is_enabled.then(|| Hidden(<[u8; 32]>::from(key.finalize())));
-    Accounts::of(account_list, revision, key)
-        .map_err(|_| damaged("requests need a user, but there is no user root with the role root"))
+    Accounts::from_list(account_list, revision, key)
+        .map_err(|_| damaged("authentication is enabled, but there is no user root with the role root"))
 }

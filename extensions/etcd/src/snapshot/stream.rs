@@ -18,7 +18,8 @@ use crate::wire::SnapshotResponse;
 const MESSAGE_BYTES: usize = 32 << 10;
 /// Number of bytes that 1 job on the blocking pool encodes.
 const JOB_BYTES: usize = 512 << 10;
-/// Cap on the sorted keys that a snapshot charges to the budget for large range responses, so that a snapshot of any store fits.
+/// Maximum number of keys that a snapshot charges to the member's budget for unsent keys, which it shares with large range responses.
+/// The cap lets a snapshot of any store fit into the budget.
 const COUNTED_KEYS_MAX: usize = 8_000_000;
 
 /// The state of a snapshot download.
@@ -41,7 +42,7 @@ pub(crate) async fn stream_snapshot(
     accounts.check_root(member.caller()).map_err(from_account_refusal)?;
     let owner = member.clone();
     let prepare = move || {
-        let database = Database::of(&store, &accounts, owner.node().cluster().as_str());
+        let database = Database::new(&store, &accounts, owner.node().cluster().as_str());
         let permit = owner.reserve_unsent_keys(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
         Some((Writer::new(|| database.buckets()), permit))
     };

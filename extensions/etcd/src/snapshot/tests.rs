@@ -57,7 +57,7 @@ fn random_state(seed: u64, commands: u64) -> State {
 }
 
 fn database(state: &State) -> Vec<u8> {
-    let database = Database::of(&state.store, &state.accounts, "old");
+    let database = Database::new(&state.store, &state.accounts, "old");
     Writer::new(|| database.buckets()).chunk(usize::MAX)
 }
 
@@ -85,14 +85,21 @@ fn imported(database: &[u8]) -> io::Result<Imported> {
 fn state_with_history_leases_and_accounts_round_trips() {
     for seed in 0..40 {
         let state = random_state(seed, 4 * seed);
-        let Imported { state: back, cluster, warnings } = imported(&database(&state)).unwrap();
+        let Imported { state: reimported, cluster, warnings } = imported(&database(&state)).unwrap();
         assert_eq!((cluster.as_deref(), warnings.len()), (Some("old"), 0), "seed {seed}");
-        assert_eq!((back.store.digest(), changes(&back)), (state.store.digest(), changes(&state)), "{seed}");
+        assert_eq!(
+            (reimported.store.digest(), changes(&reimported)),
+            (state.store.digest(), changes(&state)),
+            "{seed}"
+        );
         for lease in state.store.leases() {
-            assert_eq!(back.store.lease(lease).unwrap().keys, state.store.lease(lease).unwrap().keys);
+            assert_eq!(reimported.store.lease(lease).unwrap().keys, state.store.lease(lease).unwrap().keys);
         }
-        assert_eq!(back.accounts.account_list(), state.accounts.account_list());
-        assert_eq!((back.accounts.revision(), back.accounts.is_enabled()), (state.accounts.revision(), true));
+        assert_eq!(reimported.accounts.account_list(), state.accounts.account_list());
+        assert_eq!(
+            (reimported.accounts.revision(), reimported.accounts.is_enabled()),
+            (state.accounts.revision(), true)
+        );
     }
     let empty = imported(&database(&State::default())).unwrap().state;
     assert_eq!((empty.digest(), empty.accounts.is_untouched()), (State::default().digest(), true));
@@ -135,7 +142,7 @@ fn import_etcd_database(compactions: [u64; 2], records: &[Record]) -> Imported {
 }
 
 /// Returns the oldest and the newest revision.
-fn span(imported: &Imported) -> (u64, u64) {
+fn revision_range(imported: &Imported) -> (u64, u64) {
     let contents = imported.state.store.contents();
     (contents.compacted().0, contents.revision().0)
 }
@@ -149,23 +156,23 @@ fn versions_at(imported: &Imported, revision: u64) -> Vec<u64> {
 fn import_changes_at_compaction_need_no_predecessors() {
     let found =
         import_etcd_database([9, 9], &[(4, "a", 2, 2), (9, "b", 3, 5), (9, "c", 0, 0), (10, "b", 3, 6)]);
-    assert_eq!((span(&found), found.warnings.len()), ((9, 10), 0));
+    assert_eq!((revision_range(&found), found.warnings.len()), ((9, 10), 0));
     assert_eq!((versions_at(&found, 9), versions_at(&found, 10)), (vec![2, 5], vec![2, 6]));
     assert!(changes(&found.state)[2].is_delete);
 }
 
 #[test]
 fn import_without_newest_change_keeps_revision() {
-    assert_eq!(span(&import_etcd_database([9, 9], &[(4, "a", 2, 2)])), (9, 9));
+    assert_eq!(revision_range(&import_etcd_database([9, 9], &[(4, "a", 2, 2)])), (9, 9));
     assert_eq!(
-        span(&import_etcd_database([3, 9], &[(4, "a", 2, 2)])),
+        revision_range(&import_etcd_database([3, 9], &[(4, "a", 2, 2)])),
         (9, 9),
         "the compaction was in progress"
     );
     assert_eq!(
-        span(&import_etcd_database([0, 0], &[(2, "a", 2, 1), (1000, "", 0, 1)])),
+        revision_range(&import_etcd_database([0, 0], &[(2, "a", 2, 1), (1000, "", 0, 1)])),
         (1000, 1000),
-        "it was bumped"
+        "the revision was bumped"
     );
 }
 
@@ -173,17 +180,23 @@ fn import_without_newest_change_keeps_revision() {
 fn import_during_compaction_drops_leftovers() {
     let found =
         import_etcd_database([0, 7], &[(3, "a", 0, 0), (4, "b", 2, 2), (5, "b", 0, 0), (8, "a", 8, 1)]);
-    assert_eq!((span(&found), versions_at(&found, 7), versions_at(&found, 8)), ((7, 8), vec![], vec![1]));
+    assert_eq!(
+        (revision_range(&found), versions_at(&found, 7), versions_at(&found, 8)),
+        ((7, 8), vec![], vec![1])
+    );
 }
 
 #[test]
 fn import_with_history_gap_compacts_up_to_gap() {
     let found =
         import_etcd_database([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 2), (7, "a", 2, 3), (8, "b", 8, 1)]);
-    assert_eq!((span(&found), versions_at(&found, 6), versions_at(&found, 8)), ((6, 8), vec![2], vec![3, 1]));
+    assert_eq!(
+        (revision_range(&found), versions_at(&found, 6), versions_at(&found, 8)),
+        ((6, 8), vec![2], vec![3, 1])
+    );
     assert!(found.warnings[0].contains("compacted at revision 6"));
     let found = import_etcd_database([0, 0], &[(2, "a", 2, 1), (3, "a", 2, 7), (4, "a", 2, 8)]);
-    assert_eq!((span(&found), versions_at(&found, 3)), ((3, 4), vec![7]));
+    assert_eq!((revision_range(&found), versions_at(&found, 3)), ((3, 4), vec![7]));
 }
 
 #[test]

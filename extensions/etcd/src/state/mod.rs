@@ -302,7 +302,7 @@ fn read_header(from: &mut dyn Read) -> Result<(Alarms, Accounts, Members), Failu
         MAGIC_WITH_ACCOUNTS => read_part(from, u32::MAX)?,
         _ => return Err(Failure("the snapshot was not written by quorate-etcd".to_owned())),
     };
-    accounts.derive();
+    accounts.recompute_derived();
     Ok((alarms, accounts, read_part(from, MEMBERS_BYTES_MAX)?))
 }
 

@@ -115,10 +115,11 @@ async fn connect(
     authority: &Authority,
     name: Option<&str>,
 ) -> io::Result<TlsStream<TcpStream>> {
-    let own = name.map(|name| signed(authority, name));
-    let own = own.map(|[certificate, key]| Certificate::parse(&certificate, &key, "the client's").unwrap());
+    let client_certificate = name.map(|name| signed(authority, name));
+    let client_certificate = client_certificate
+        .map(|[certificate, key]| Certificate::parse(&certificate, &key, "the client's").unwrap());
     let roots = authorities(&authority.pem(), "").unwrap();
-    let connector = TlsConnector::from(caller(roots, own.as_ref(), b"http/1.1").unwrap());
+    let connector = TlsConnector::from(caller(roots, client_certificate.as_ref(), b"http/1.1").unwrap());
     connector.connect("localhost".try_into().unwrap(), TcpStream::connect(address).await.unwrap()).await
 }
 

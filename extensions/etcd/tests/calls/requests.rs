@@ -55,10 +55,10 @@ where
 {
     let mut client = client(channel).await;
     let path = PathAndQuery::from_static(method);
-    client.unary(with(token, request), path, ProstCodec::default()).await.map(Response::into_inner)
+    client.unary(with_token(token, request), path, ProstCodec::default()).await.map(Response::into_inner)
 }
 
-fn with<T>(token: &str, message: T) -> Request<T> {
+fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if !token.is_empty() {
         request.metadata_mut().insert("token", token.parse().unwrap());
@@ -210,13 +210,13 @@ async fn fencing_token_increases_with_each_lock_holder() {
         let mut client = client(&channel).await;
         let (path, lock) =
             (PathAndQuery::from_static("/v3lockpb.Lock/Lock"), LockRequest { name: "l".into(), lease: 0 });
-        let held: Response<LockResponse> =
+        let lock_response: Response<LockResponse> =
             client.unary(Request::new(lock), path, ProstCodec::default()).await.unwrap();
-        tokens.push(held.metadata().get("fencing-token").unwrap().to_str().unwrap().to_owned());
-        let unlock = UnlockRequest { key: held.into_inner().key };
+        tokens.push(lock_response.metadata().get("fencing-token").unwrap().to_str().unwrap().to_owned());
+        let unlock = UnlockRequest { key: lock_response.into_inner().key };
         call::<_, UnlockResponse>(&channel, "/v3lockpb.Lock/Unlock", unlock).await.unwrap();
     }
-    assert_eq!(tokens, ["2", "4"], "the revisions that created their keys");
+    assert_eq!(tokens, ["2", "4"], "each token is the revision that created the holder's key");
 }
 
 /// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys under "a/".
@@ -264,7 +264,7 @@ async fn watch(channel: &Channel, token: &str) -> Streaming<WatchResponse> {
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut client = client(channel).await;
     let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-    let requests = with(token, futures::stream::iter([create]));
+    let requests = with_token(token, futures::stream::iter([create]));
     let mut responses = client.streaming(requests, path, ProstCodec::default()).await.unwrap().into_inner();
     assert!(receive(&mut responses).await.created);
     responses
@@ -336,7 +336,7 @@ async fn lock_request_without_permission_fails_and_leaves_queue() {
     };
     let refused = lock(&ann, "b").await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: permission denied");
-    let held = lock(&root, "a/l").await.unwrap().key;
+    let holder_key = lock(&root, "a/l").await.unwrap().key;
 
     let waiting = tokio::spawn(lock(&ann, "a/l"));
     let keys = async || {
@@ -346,7 +346,7 @@ async fn lock_request_without_permission_fails_and_leaves_queue() {
     timeout(TIMEOUT, async { while keys().await < 2 {} }).await.unwrap();
     let forbid = AccountChange::RevokeRole { user: "ann".to_owned(), role: "r".to_owned() };
     change_accounts(&node, forbid).await;
-    let unlock = UnlockRequest { key: held };
+    let unlock = UnlockRequest { key: holder_key };
     call_as::<_, UnlockResponse>(&channel, &root, "/v3lockpb.Lock/Unlock", unlock).await.unwrap();
     let refused = timeout(TIMEOUT, waiting).await.unwrap().unwrap().unwrap_err();
     assert_eq!(refused.message(), "etcdserver: permission denied");

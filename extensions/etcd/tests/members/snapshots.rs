@@ -12,7 +12,7 @@ use tonic::Code;
 use crate::processes::Cluster;
 
 const LEASE: i64 = 7;
-const PRIVATE: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
+const OWNER_ONLY_MODES: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
 
 /// Writes history after a compaction, a large value with a lease, and a user. Returns the oldest and the newest revision.
 async fn fill(cluster: &Cluster) -> (i64, i64) {
@@ -40,13 +40,13 @@ fn everything_at(revision: i64) -> RangeRequest {
 async fn restore_on_any_engine_keeps_history_leases_and_users() {
     let mut old = Cluster::start("raft").await;
     let (compacted, newest) = fill(&old).await;
-    assert!(old.snapshot(2).await.is_err(), "only an administrator gets one");
+    assert!(old.snapshot(2).await.is_err(), "only an administrator gets a snapshot");
     old.log_in().await;
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("backup.db");
     fs::write(&file, old.snapshot(2).await.unwrap()).unwrap();
 
-    assert_eq!(old.modes(1), PRIVATE);
+    assert_eq!(old.modes(1), OWNER_ONLY_MODES);
     let mut token_of_last_copy = old.token.clone();
     for engine in ["raft", "multi-paxos", "paxos"] {
         let mut new = Cluster::new(engine);
@@ -58,7 +58,7 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
         }
         let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
         assert_eq!(refused.message(), "etcdserver: user name is empty");
-        assert_eq!(new.modes(1), PRIVATE);
+        assert_eq!(new.modes(1), OWNER_ONLY_MODES);
         new.token = token_of_last_copy;
         let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
         assert_eq!(refused.code(), Code::Unauthenticated, "{engine}");
@@ -66,9 +66,9 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
         new.log_in().await;
         token_of_last_copy = new.token.clone();
         for (id, revision) in (1..=3).zip(compacted..=newest) {
-            let was: RangeResponse = old.call(1, "KV/Range", everything_at(revision)).await.unwrap();
-            let is: RangeResponse = new.call(id, "KV/Range", everything_at(revision)).await.unwrap();
-            assert!(is.kvs == was.kvs, "{engine}: revision {revision}");
+            let original: RangeResponse = old.call(1, "KV/Range", everything_at(revision)).await.unwrap();
+            let restored: RangeResponse = new.call(id, "KV/Range", everything_at(revision)).await.unwrap();
+            assert!(restored.kvs == original.kvs, "{engine}: revision {revision}");
         }
         let gone = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(compacted - 1)).await;
         assert_eq!(gone.unwrap_err().code(), Code::OutOfRange);

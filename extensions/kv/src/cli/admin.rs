@@ -30,7 +30,7 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
         )
     };
     let stream = TcpStream::connect(endpoint).await.map_err(|error| no_response(&error))?;
-    let answer = match tls {
+    let response = match tls {
         None => send_request(stream, password, &words).await,
         Some(tls) => {
             let address = endpoint.parse::<Address>().map_err(|error| no_response(&error))?;
@@ -38,22 +38,23 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
             send_request(stream, password, &words).await
         }
     };
-    let text =
-        answer.map_err(|error| no_response(&error))?.map_err(|refusal| match refusal.split(' ').next() {
+    let text = response.map_err(|error| no_response(&error))?.map_err(|refusal| {
+        match refusal.split(' ').next() {
             Some("NOAUTH" | "NOPERM") => {
                 format!(
                     "{refusal} Give the password of the user admin with --password-file, or in REDISCLI_AUTH."
                 )
             }
             _ => refusal,
-        })?;
+        }
+    })?;
     let shown = writeln!(io::stdout(), "{}", text.strip_suffix('\n').unwrap_or(&text));
     shown.map_err(|error| format!("cannot print the reply: {error}"))
 }
 
 /// Returns `request` as the words of an ADMIN command.
 fn words(request: &AdminRequest) -> Vec<String> {
-    let (name, id, further) = match request {
+    let (name, id, argument) = match request {
         AdminRequest::Members => ("MEMBERS", None, None),
         AdminRequest::Status => ("STATUS", None, None),
         AdminRequest::Add { id, address } => ("ADD", Some(*id), Some(address.as_str())),
@@ -64,7 +65,7 @@ fn words(request: &AdminRequest) -> Vec<String> {
         AdminRequest::Transfer { id } => ("TRANSFER", *id, None),
     };
     let id = id.map(|id| id.to_string());
-    ["ADMIN", name].into_iter().chain(id.as_deref()).chain(further).map(str::to_owned).collect()
+    ["ADMIN", name].into_iter().chain(id.as_deref()).chain(argument).map(str::to_owned).collect()
 }
 
 /// Authenticates if there is a password, and sends the command `words`. The inner result is the reply or the error reply.

@@ -37,28 +37,28 @@ pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
     let credentials = credentials(options.secret_file, options.tls_ca)?;
     let members = Remote::members_with_credentials(options.cluster, servers.iter(), credentials);
     let client = Client::with_config(members, config);
-    let mut caller = CommandRunner { client, limits: Limits::default(), transaction: Transaction::default() };
+    let mut runner = CommandRunner { client, limits: Limits::default(), transaction: Transaction::default() };
     let done = if options.words.is_empty() {
-        caller.run_lines().await
+        runner.run_lines().await
     } else {
         let words: Vec<Bytes> = options.words.into_iter().map(Bytes::from).collect();
-        match caller.run_command(&words).await {
+        match runner.run_command(&words).await {
             Reply::Error(message) => Err(message.into_owned()),
             reply => show(&reply),
         }
     };
-    let _ = timeout(CLOSE_TIMEOUT, caller.client.close()).await;
+    let _ = timeout(CLOSE_TIMEOUT, runner.client.close()).await;
     done
 }
 
 /// Loads the credentials from the given files, or else from the files that the environment names.
 fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<ClientCredentials, String> {
-    let or_named = |file: Option<PathBuf>, name| file.or_else(|| env::var_os(name).map(PathBuf::from));
+    let or_from_env = |file: Option<PathBuf>, name| file.or_else(|| env::var_os(name).map(PathBuf::from));
     let mut credentials = ClientCredentials::default();
-    if let Some(file) = or_named(secret, "QUORATE_SECRET_FILE") {
+    if let Some(file) = or_from_env(secret, "QUORATE_SECRET_FILE") {
         credentials = credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
     }
-    if let Some(file) = or_named(authority, "QUORATE_TLS_CA") {
+    if let Some(file) = or_from_env(authority, "QUORATE_TLS_CA") {
         let tls = client_tls_from(&file)?;
         #[cfg(feature = "tls")]
         return Ok(credentials.tls(tls));
@@ -68,7 +68,7 @@ fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<Cl
     Ok(credentials)
 }
 
-/// A client with its open transaction.
+/// A client of the cluster, and the state of its MULTI transaction.
 struct CommandRunner {
     client: Client<Store>,
     limits: Limits,
@@ -78,10 +78,10 @@ struct CommandRunner {
 impl CommandRunner {
     /// Executes the lines of standard input. Prints each reply before it reads the next line.
     async fn run_lines(&mut self) -> Result<(), String> {
-        let (mut answered, mut failed) = (0_u64, 0_u64);
+        let (mut replied, mut failed) = (0_u64, 0_u64);
         while let Some(mut line) = next_line(self.limits.request_bytes_max).await? {
             // PowerShell begins piped text with a byte order mark.
-            if answered == 0 && line.starts_with(b"\xef\xbb\xbf") {
+            if replied == 0 && line.starts_with(b"\xef\xbb\xbf") {
                 line.drain(..3);
             }
             let reply = match inline::words(&line) {
@@ -91,13 +91,13 @@ impl CommandRunner {
                     "ERR a quote in this line is not closed, or a closing quote is not followed by a space",
                 ),
             };
-            answered += 1;
+            replied += 1;
             failed += u64::from(matches!(reply, Reply::Error(_)));
             show(&reply)?;
         }
         match failed {
             0 => Ok(()),
-            _ => Err(format!("{failed} of {answered} commands ended with an error; see their replies")),
+            _ => Err(format!("{failed} of {replied} commands ended with an error; see their replies")),
         }
     }
 

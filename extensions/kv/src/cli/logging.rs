@@ -19,8 +19,8 @@ use crate::console;
 pub(crate) fn init() {
     let filter = env::var("RUST_LOG").ok().filter(|filter| !filter.trim().is_empty());
     let targets = filter.and_then(|filter| {
-        let understood = filter.parse::<Targets>();
-        understood.map_err(|error| console::warn(format_args!("RUST_LOG is {filter:?}: {error}"))).ok()
+        let parsed = filter.parse::<Targets>();
+        parsed.map_err(|error| console::warn(format_args!("RUST_LOG is {filter:?}: {error}"))).ok()
     });
     // `try_init` fails only if a subscriber is installed already.
     let _ = match targets {
@@ -56,11 +56,11 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for ConsoleLayer {
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let mut line = Line::default();
         event.record(&mut line);
-        let of_span = || {
+        let node_of_span = || {
             let mut spans = context.event_scope(event)?;
             spans.find_map(|span| span.extensions().get::<SpanNodeId>().map(|node| node.0))
         };
-        line.node = line.node.or_else(of_span);
+        line.node = line.node.or_else(node_of_span);
         console::warn(line);
     }
 }

@@ -252,8 +252,8 @@ mod tests {
                      --election-timeout-ms 2s --engine";
         let engine = EngineChoice::value_variants()[0].to_possible_value().expect("the engine has a name");
         let engine = engine.get_name().to_uppercase();
-        let taken = Options::try_parse_from(words.split_whitespace().chain([engine.as_str()]));
-        let Some(Subcommand::Node(node)) = taken.expect("the arguments are valid").subcommand else {
+        let parsed = Options::try_parse_from(words.split_whitespace().chain([engine.as_str()]));
+        let Some(Subcommand::Node(node)) = parsed.expect("the arguments are valid").subcommand else {
             panic!("a node")
         };
         assert_eq!((node.listen.as_str(), node.peer_listen.as_str()), ("0.0.0.0:6401", "0.0.0.0:7000"));

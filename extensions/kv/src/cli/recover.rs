@@ -28,7 +28,9 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), String> {
         Some(name) if name == quorate::MultiPaxos::NAME.0 => run_with::<quorate::MultiPaxos>(options).await,
         #[cfg(feature = "__paxos")]
         Some(name) if name == quorate::Paxos::NAME.0 => run_with::<quorate::Paxos>(options).await,
-        Some(name) => return Err(format!("this kv was built without the engine {name}, whose log it is")),
+        Some(name) => {
+            return Err(format!("this kv was built without the engine {name}, which wrote the log"));
+        }
         None => {
             return Err(format!(
                 "there is no log in {directory}; name the surviving member's directory with --data"

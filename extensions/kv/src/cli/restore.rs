@@ -55,9 +55,9 @@ pub(crate) async fn run(options: &Restore) -> Result<(), String> {
 }
 
 async fn run_with<E: Engine>(options: &Restore) -> Result<(), String> {
-    let unread =
+    let read_error =
         |error| format!("cannot read {}: {error}; correct its path or its rights", options.backup.display());
-    let backup = File::open(&options.backup).await.map_err(unread)?;
+    let backup = File::open(&options.backup).await.map_err(read_error)?;
     let members =
         if options.initial_members.is_empty() { vec![options.id] } else { options.initial_members.clone() };
     let new =

@@ -52,9 +52,10 @@ pub(crate) async fn run_three(options: Options) -> Result<(), String> {
         console::print(format_args!("status pages: http://localhost:{port} and the two ports after it"));
     }
     let leader = running[0].node.wait_for_leader().await.map_err(|error| error.to_string())?;
-    let is_led = running[0].node.status().role != Role::Peer;
-    let leads = if is_led { format!("node {leader} leads") } else { "the engine has no leader".to_owned() };
-    console::print(format_args!("{leads}; try: redis-cli -p {} set greeting hello", options.port));
+    let has_leader = running[0].node.status().role != Role::Peer;
+    let leader_text =
+        if has_leader { format!("node {leader} leads") } else { "the engine has no leader".to_owned() };
+    console::print(format_args!("{leader_text}; try: redis-cli -p {} set greeting hello", options.port));
     console::print(format_args!("Ctrl-C stops them"));
     run_until_stopped(running, stop).await
 }
@@ -74,15 +75,16 @@ fn http_of(id: u64, first_port: Option<u16>) -> Http {
 /// Runs a single member: an initial member or, if `joins` is set, a member that waits to be added.
 pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), String> {
     logging::init();
-    let of_node = |message: String| options.id.map_or(message.clone(), |id| format!("node {id}: {message}"));
-    let credentials = options.credentials.load().map_err(of_node)?;
+    let with_node_id =
+        |message: String| options.id.map_or(message.clone(), |id| format!("node {id}: {message}"));
+    let credentials = options.credentials.load().map_err(with_node_id)?;
     let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
     let (cluster, listen) = (&options.common.cluster, peer_listener.local_addr());
-    let found = options.discovery.find(cluster, listen, &options.data, &credentials).await?;
-    let (id, peers, members, joins) = if let Some((_, assignment)) = &found {
+    let discovered = options.discovery.find(cluster, listen, &options.data, &credentials).await?;
+    let (id, peers, members, joins) = if let Some((_, assignment)) = &discovered {
         (assignment.node, assignment.peers.clone().into(), assignment.members.clone(), assignment.joins)
     } else {
-        let peers = options.members(joins).map_err(of_node)?;
+        let peers = options.members(joins).map_err(with_node_id)?;
         let members = peers.iter().map(|(id, _)| id).collect();
         (options.id.unwrap_or_default().into(), peers, members, joins)
     };
@@ -95,7 +97,7 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
         tls_listen: options.tls_listen.clone(),
         client_listen: options.client_listen.clone(),
         http: Http {
-            discovery: found.as_ref().map(|(discovery, _)| discovery.clone()),
+            discovery: discovered.as_ref().map(|(discovery, _)| discovery.clone()),
             ..options.http.clone()
         },
         peer_listener,
@@ -106,7 +108,7 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Str
     };
     let running = member.start(stop.clone()).await?;
     let status = running.node.status();
-    match &found {
+    match &discovered {
         Some((discovery, _)) => discovery.follow(&running.node).await,
         None if !joins => warn_if_peers_differ(&status, &peers),
         None => {}

@@ -14,7 +14,7 @@ use crate::state::store::Store;
 
 impl Queryable for Store {
     type Query = Query;
-    /// `None` if the expiry of a key is undecided. The client then sends the query through the log.
+    /// `None` if a key has expired by the wall clock, but not yet by log time. The client then sends the query through the log.
     type Answer = Option<Response>;
 
     fn query(&self, query: Query) -> Option<Response> {

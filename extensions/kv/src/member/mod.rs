@@ -1,4 +1,4 @@
-//! [`Member`]: runs a node with its listeners and its sweeper on a dedicated thread.
+//! [`Member`]: runs a node, its listeners and the sweeper of expired keys on a dedicated thread.
 
 mod client_port;
 pub(crate) mod discovery;
@@ -93,7 +93,9 @@ impl Member {
         let thread = thread.map_err(|error| message(&error))?;
         match served.await {
             Ok(node) => Ok(Running { node, thread }),
-            Err(_) => Err(join(thread).err().unwrap_or_else(|| message(&"it was stopped before it served"))),
+            Err(_) => Err(join(thread)
+                .err()
+                .unwrap_or_else(|| message(&"the member was stopped before it served clients"))),
         }
     }
 
@@ -103,8 +105,8 @@ impl Member {
         stop: &watch::Sender<bool>,
     ) -> Result<(), Box<dyn Error>> {
         let (passwords, access) = (self.common.passwords.load()?, self.common.client_secrets.load()?);
-        let (limits, lowered) = self.common.limits.effective();
-        lowered.iter().for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
+        let (limits, warnings) = self.common.limits.effective();
+        warnings.iter().for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
         let socket = reserve(&self.listen).await?;
         let encrypted = match self.tls_listen.as_ref().zip(self.credentials.client_tls.clone()) {
             Some((address, tls)) => Some((reserve(address).await?, tls)),
@@ -113,13 +115,14 @@ impl Member {
         let (access, page_tls) =
             (self.credentials.secure_clients(access), self.credentials.client_tls.clone());
         self.check_open_ports(passwords.are_required())?;
-        let (client, sessions, http) = (self.listen.clone(), self.client_listen.clone(), self.http.clone());
+        let (redis_address, client_address, http) =
+            (self.listen.clone(), self.client_listen.clone(), self.http.clone());
         let node = self.start_node()?;
-        let sessions = match sessions {
+        let client_listener = match client_address {
             Some(address) => Some(client_port::open(&address, node.clone(), &limits, access).await?),
             None => None,
         };
-        let _pages = http.open(&client, node.clone(), passwords.clone(), page_tls).await?;
+        let _pages = http.open(&redis_address, node.clone(), passwords.clone(), page_tls).await?;
         let listener = socket.listen(LISTEN_BACKLOG)?;
         let encrypted =
             encrypted.map(|(socket, tls)| Ok::<_, io::Error>((socket.listen(LISTEN_BACKLOG)?, tls)));
@@ -140,7 +143,7 @@ impl Member {
         // The shutdown completes the requests in flight. Their replies then need time to be sent.
         node.shutdown().await;
         sleep(DRAIN_TIME).await;
-        drop((clients, sessions));
+        drop((clients, client_listener));
         cause.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
     }
 
@@ -152,15 +155,19 @@ impl Member {
     fn check_open_ports(&self, requires_password: bool) -> Result<(), String> {
         let requires_secret = self.common.client_secrets.are_required();
         let peers = self.peer_listener.local_addr().to_string();
-        let of_redis = |address| open_port(address, requires_password, "--requirepass-file");
-        let mut open: Vec<_> =
-            [Some(&self.listen), self.tls_listen.as_ref()].into_iter().filter_map(of_redis).collect();
+        let open_password_port = |address| open_port(address, requires_password, "--requirepass-file");
+        let mut open: Vec<_> = [Some(&self.listen), self.tls_listen.as_ref()]
+            .into_iter()
+            .filter_map(open_password_port)
+            .collect();
         open.extend(open_port(Some(&peers), self.credentials.are_required(), "--secret-file"));
         // The libraries log their own warnings about these ports.
-        let mut others: Vec<_> =
-            [self.http.address.as_ref(), self.http.https.as_ref()].into_iter().filter_map(of_redis).collect();
-        others.extend(open_port(self.client_listen.as_ref(), requires_secret, "--client-secret-file"));
-        if let Some((address, option)) = open.first().or(others.first())
+        let mut library_ports: Vec<_> = [self.http.address.as_ref(), self.http.https.as_ref()]
+            .into_iter()
+            .filter_map(open_password_port)
+            .collect();
+        library_ports.extend(open_port(self.client_listen.as_ref(), requires_secret, "--client-secret-file"));
+        if let Some((address, option)) = open.first().or(library_ports.first())
             && (requires_password || requires_secret)
         {
             return Err(format!(

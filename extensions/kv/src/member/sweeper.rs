@@ -81,13 +81,15 @@ mod tests {
         }
         let timing = SweepTiming { interval: Duration::from_millis(5), due_millis: 0 };
         nodes.iter().for_each(|node| drop(spawn(sweep(node.clone(), timing))));
-        let held = |node: Node<Store>| async move {
+        let wait_until_empty = |node: Node<Store>| async move {
             while node.read_at(ReadLevel::AtLeast(Index::ZERO), |store| store.keys.len()).await != Ok(0) {
                 sleep(Duration::from_millis(5)).await;
             }
         };
         for node in nodes {
-            timeout(Duration::from_secs(60), held(node)).await.expect("the expired keys are removed");
+            timeout(Duration::from_secs(60), wait_until_empty(node))
+                .await
+                .expect("the expired keys are removed");
         }
     }
 }

@@ -100,12 +100,12 @@ fn address_of(text: &str) -> Result<String, Reply> {
     let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
         !host.is_empty() && port.parse::<u16>().is_ok() && text.len() <= Membership::ADDRESS_BYTES_MAX
     });
-    let wrong = || {
+    let invalid = || {
         Reply::error(format!(
             "ERR {text} is no address; write where the other members reach it, such as 10.0.0.4:7000"
         ))
     };
-    if is_address { Ok(text.to_owned()) } else { Err(wrong()) }
+    if is_address { Ok(text.to_owned()) } else { Err(invalid()) }
 }
 
 /// Executes `request`. Returns the reply when the operation has completed or failed.
@@ -114,7 +114,7 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Status => return Reply::text(status(&node.status(), node.cluster_id())),
         AdminRequest::Members => {
             return match node.members().await {
-                Ok(members) => Reply::text(list(&members, leader(&node.status()))),
+                Ok(members) => Reply::text(format_members(&members, leader(&node.status()))),
                 Err(error) => error_reply(&error, &node.status()),
             };
         }
@@ -154,11 +154,11 @@ fn error_reply(error: &Error, status: &Status) -> Reply {
         Error::NoLeader { .. } | Error::Stopped { .. } => "CLUSTERDOWN",
         _ => "ERR",
     };
-    let next = match error {
+    let advice = match error {
         Error::OutcomeUnknown { .. } => "; look with ADMIN MEMBERS before asking again".to_owned(),
         _ => no_leader_suffix(error, || status.why_no_leader()),
     };
-    Reply::error(format!("{word} {error}{next}"))
+    Reply::error(format!("{word} {error}{advice}"))
 }
 
 /// Returns the leader, or `None` for a leaderless engine, where each node proposes for itself.
@@ -167,10 +167,10 @@ pub(crate) fn leader(status: &Status) -> Option<NodeId> {
 }
 
 /// Formats the members, with a line for each member.
-fn list(members: &Membership, leader: Option<NodeId>) -> String {
+fn format_members(members: &Membership, leader: Option<NodeId>) -> String {
     let line = |node: NodeId| {
         let incoming = members.voters().contains(&node);
-        let what = match (incoming, members.is_voter(node)) {
+        let role = match (incoming, members.is_voter(node)) {
             (true, _) if members.is_joint() && !members.outgoing().contains(&node) => "voter, coming",
             (true, _) => "voter",
             (false, true) => "voter, leaving",
@@ -180,7 +180,7 @@ fn list(members: &Membership, leader: Option<NodeId>) -> String {
         let leads = if leader == Some(node) { ", leads" } else { "" };
         let at = members.address(node).map(|address| format!(", at {address}")).unwrap_or_default();
         let disk = members.store(node).map(|store| format!(", disk {store}")).unwrap_or_default();
-        format!("node {node}: {what}{leads}{at}{disk}\n")
+        format!("node {node}: {role}{leads}{at}{disk}\n")
     };
     members.members().map(line).collect()
 }
@@ -194,7 +194,7 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
         let _ =
             writeln!(text, "it knows no leader{}", reason.map(|it| format!(": {it}")).unwrap_or_default());
     }
-    text += &list(&status.membership, leader(status));
+    text += &format_members(&status.membership, leader(status));
     // Writing to a `String` cannot fail.
     for peer in &status.peers {
         let _ = writeln!(text, "node {} holds the log up to {} of {}", peer.peer, peer.matched, status.last);

@@ -112,26 +112,26 @@ pub(crate) fn scan(words: &Words<'_>) -> Parsed {
 /// Parses `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | KEEPTTL]`.
 pub(crate) fn set(words: &Words<'_>) -> Parsed {
     let mut set = words.plain_set(2)?;
-    let mut end: Option<(Expiry, &Bytes)> = None;
+    let mut expiry: Option<(Expiry, &Bytes)> = None;
     let mut options = words.list[3..].iter();
     while let Some(option) = options.next() {
-        let kept = set.lifetime == Lifetime::Kept;
+        let keeps_ttl = set.lifetime == Lifetime::Kept;
         match option.to_ascii_lowercase().as_slice() {
             b"nx" if set.condition != Condition::IfPresent => set.condition = Condition::IfAbsent,
             b"xx" if set.condition != Condition::IfAbsent => set.condition = Condition::IfPresent,
             b"get" => set.answer = SetAnswer::Previous,
-            b"keepttl" if end.is_none() => set.lifetime = Lifetime::Kept,
+            b"keepttl" if expiry.is_none() => set.lifetime = Lifetime::Kept,
             option => {
-                let named = Expiry::of_option(option).filter(|_| !kept).ok_or(Reply::SYNTAX_ERROR)?;
-                if end.is_some_and(|(before, _)| before != named) {
+                let form = Expiry::of_option(option).filter(|_| !keeps_ttl).ok_or(Reply::SYNTAX_ERROR)?;
+                if expiry.is_some_and(|(before, _)| before != form) {
                     return Err(Reply::SYNTAX_ERROR);
                 }
-                end = Some((named, options.next().ok_or(Reply::SYNTAX_ERROR)?));
+                expiry = Some((form, options.next().ok_or(Reply::SYNTAX_ERROR)?));
             }
         }
     }
-    if let Some((end, word)) = end {
-        set.lifetime = Lifetime::Millis(end.lifetime(word, "set")?);
+    if let Some((expiry, word)) = expiry {
+        set.lifetime = Lifetime::Millis(expiry.lifetime(word, "set")?);
     }
     Ok(Request::Step(Step::Set(set)))
 }
@@ -175,8 +175,8 @@ pub(crate) fn get_range(words: &Words<'_>) -> Parsed {
 
 /// Parses `SETRANGE key offset value`.
 pub(crate) fn set_range(words: &Words<'_>) -> Parsed {
-    let beyond = |_| Reply::Error("ERR offset is out of range".into());
-    let offset = usize::try_from(words.number(2)?).map_err(beyond)?;
+    let out_of_range = |_| Reply::Error("ERR offset is out of range".into());
+    let offset = usize::try_from(words.number(2)?).map_err(out_of_range)?;
     let value_bytes_max = words.limits.value_bytes_max;
     let change = Change::Overwrite { offset, part: words.value(3)?, value_bytes_max };
     Ok(Request::ReadModifyWrite(ReadModifyWrite { key: words.key(1)?, change }))

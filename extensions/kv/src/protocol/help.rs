@@ -42,6 +42,6 @@ pub(crate) fn page(command: &str, arguments: &[Bytes]) -> Option<Reply> {
     let (name, subcommands) = PAGES.iter().find(|(name, _)| name.eq_ignore_ascii_case(command))?;
     let head = format!("{name} <subcommand> [<argument> ...]. Subcommands are:");
     let lines = subcommands.iter().chain(&[("HELP", "Print this help.")]);
-    let lines = lines.flat_map(|(form, does)| [(*form).to_owned(), format!("    {does}")]);
+    let lines = lines.flat_map(|(form, description)| [(*form).to_owned(), format!("    {description}")]);
     Some(Reply::Array([head].into_iter().chain(lines).map(Reply::text).collect()))
 }

@@ -45,7 +45,7 @@ fn take_quoted<'a>(mut line: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<
                 rest
             }
             [b'\\', escaped, rest @ ..] if quote == b'"' => {
-                word.push(special(*escaped));
+                word.push(unescape(*escaped));
                 rest
             }
             [b'\\', b'\'', rest @ ..] => {
@@ -61,7 +61,7 @@ fn take_quoted<'a>(mut line: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<
     }
 }
 
-fn special(escaped: u8) -> u8 {
+fn unescape(escaped: u8) -> u8 {
     match escaped {
         b'n' => b'\n',
         b'r' => b'\r',

@@ -1,4 +1,4 @@
-//! [`Limits`]: the limits that a server imposes on clients. A client that exceeds a limit gets an error, and cannot crash the server.
+//! [`Limits`]: the limits that a server imposes on clients. A client that exceeds a limit gets an error, must wait or is disconnected.
 
 use clap::Args;
 
@@ -9,10 +9,10 @@ use crate::units::bytes;
 #[allow(clippy::struct_field_names, reason = "the field names are the names of the flags")]
 pub(crate) struct Limits {
     /// Maximum size of a key, in bytes.
-    #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = some_bytes)]
+    #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub key_bytes_max: usize,
     /// Maximum size of a value, in bytes.
-    #[arg(long, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = some_bytes)]
+    #[arg(long, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub value_bytes_max: usize,
     /// Maximum size of a command with all its arguments, in bytes. A client that sends a larger command is disconnected.
     #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
@@ -25,7 +25,7 @@ pub(crate) struct Limits {
     pub pipeline_depth_max: usize,
     /// Maximum size of the unread replies of all clients together, in bytes; 16 KiB per client are not counted. At the limit, the server
     /// stops reading from clients with unread replies, and disconnects a client that reads nothing for a minute.
-    #[arg(long, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = some_bytes)]
+    #[arg(long, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub answers_bytes_max: usize,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Limits {
 const REQUEST_BYTES_MIN: usize = 64;
 
 /// Parses a size of at least 1 byte.
-fn some_bytes(text: &str) -> Result<usize, String> {
+fn positive_bytes(text: &str) -> Result<usize, String> {
     at_least(1, bytes(text)?)
 }
 
@@ -59,7 +59,8 @@ const REPLICATED_BYTES_MAX: usize = (8 << 20) - 1024;
 const FEW_CONNECTIONS: usize = 1000;
 
 impl Limits {
-    /// Returns the limits that this process can honour, and a warning with the remedy for each lowered limit.
+    /// Returns the limits that this process can honour, and a warning with the remedy for each lowered limit. The exception is the default
+    /// of `connections_max`, which is lowered silently as long as at least `FEW_CONNECTIONS` remain.
     ///
     /// Raises the limit of open files as far as the system allows. Each of the 2 client ports may use a quarter of the file descriptors. The
     /// rest is for the log, snapshots and peers.
@@ -69,32 +70,34 @@ impl Limits {
     }
 
     fn within(self, files: u64) -> (Self, Vec<String>) {
-        let (mut kept, mut lowered) = (self, Vec::new());
-        kept.connections_max = usize::try_from(files / 4).unwrap_or(usize::MAX).min(self.connections_max);
+        let (mut effective_limits, mut warnings) = (self, Vec::new());
+        effective_limits.connections_max =
+            usize::try_from(files / 4).unwrap_or(usize::MAX).min(self.connections_max);
         let is_default = self.connections_max == Self::default().connections_max;
         let expected = if is_default { FEW_CONNECTIONS } else { self.connections_max };
-        if kept.connections_max < expected {
-            lowered.push(format!(
-                "--connections-max is {} and not {}, for the system lets this process open {files} files, and a client may take \
-                 every fourth; raise that limit (ulimit -n, or LimitNOFILE= of systemd)",
-                kept.connections_max, self.connections_max
+        if effective_limits.connections_max < expected {
+            warnings.push(format!(
+                "--connections-max is {} and not {}, because the system lets this process open {files} files, and each client \
+                 port may use a quarter of them; raise that limit (ulimit -n, or LimitNOFILE= of systemd)",
+                effective_limits.connections_max, self.connections_max
             ));
         }
-        // A value must fit into a command.
+        // A value cannot be larger than a command. A cap of `request_bytes_max` leaves no space for the command's name, key and RESP framing.
+        // So a SET of a value at that cap is a protocol error, and the client is disconnected.
         let value_bytes_max = self.request_bytes_max.min(REPLICATED_BYTES_MAX);
-        kept.value_bytes_max = value_bytes_max.min(self.value_bytes_max);
-        if kept.value_bytes_max < self.value_bytes_max {
+        effective_limits.value_bytes_max = value_bytes_max.min(self.value_bytes_max);
+        if effective_limits.value_bytes_max < self.value_bytes_max {
             let remedy = if self.request_bytes_max < REPLICATED_BYTES_MAX {
-                "for a whole command takes no more; raise --request-bytes-max, too"
+                "because a whole command is limited to that size; raise --request-bytes-max, too"
             } else {
-                "for the log takes no longer commands; store larger values in parts"
+                "because the log accepts no larger command; store larger values in parts"
             };
-            lowered.push(format!(
+            warnings.push(format!(
                 "--value-bytes-max is {} and not {}, {remedy}",
-                kept.value_bytes_max, self.value_bytes_max
+                effective_limits.value_bytes_max, self.value_bytes_max
             ));
         }
-        (kept, lowered)
+        (effective_limits, warnings)
     }
 }
 
@@ -148,18 +151,22 @@ mod tests {
     fn limit_lowered_yields_warning_with_remedy() {
         let requested = Limits { connections_max: 500, ..Limits::default() };
         assert_eq!(requested.within(1 << 20), (requested, Vec::new()));
-        let (kept, lowered) = requested.within(1024);
-        assert_eq!(kept.connections_max, 256);
-        assert!(lowered[0].contains("is 256 and not 500") && lowered[0].contains("ulimit -n"), "{lowered:?}");
+        let (effective_limits, warnings) = requested.within(1024);
+        assert_eq!(effective_limits.connections_max, 256);
+        assert!(
+            warnings[0].contains("is 256 and not 500") && warnings[0].contains("ulimit -n"),
+            "{warnings:?}"
+        );
         let message = [1024, 20_000].map(|files| Limits::default().within(files).1.len());
-        assert_eq!(message, [1, 0], "of the default only if little is left");
+        assert_eq!(message, [1, 0], "lowering the default causes a warning only if few connections remain");
 
         let requested = Limits { value_bytes_max: 60_000_000, ..Limits::default() };
-        let (kept, lowered) = requested.within(u64::MAX);
-        assert_eq!(kept.value_bytes_max, Limits::default().request_bytes_max);
-        assert!(lowered[0].contains("raise --request-bytes-max"), "{lowered:?}");
-        let (kept, lowered) = Limits { request_bytes_max: 100_000_000, ..requested }.within(u64::MAX);
-        assert_eq!(kept.value_bytes_max, REPLICATED_BYTES_MAX);
-        assert!(lowered[0].contains("store larger values in parts"), "{lowered:?}");
+        let (effective_limits, warnings) = requested.within(u64::MAX);
+        assert_eq!(effective_limits.value_bytes_max, Limits::default().request_bytes_max);
+        assert!(warnings[0].contains("raise --request-bytes-max"), "{warnings:?}");
+        let (effective_limits, warnings) =
+            Limits { request_bytes_max: 100_000_000, ..requested }.within(u64::MAX);
+        assert_eq!(effective_limits.value_bytes_max, REPLICATED_BYTES_MAX);
+        assert!(warnings[0].contains("store larger values in parts"), "{warnings:?}");
     }
 }

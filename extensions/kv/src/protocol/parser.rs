@@ -43,14 +43,20 @@ pub(crate) struct Parser {
     /// The announced number of words of the current array. `None` between commands.
     announced: Option<usize>,
     /// The words parsed so far, as ranges of the input buffer.
-    found: Vec<Range<usize>>,
+    word_ranges: Vec<Range<usize>>,
     /// Number of bytes of the input buffer that have been parsed.
     position: usize,
 }
 
 impl Parser {
     pub(crate) fn new(request_bytes_max: usize) -> Self {
-        Self { request_bytes_max, is_unauthenticated: false, announced: None, found: Vec::new(), position: 0 }
+        Self {
+            request_bytes_max,
+            is_unauthenticated: false,
+            announced: None,
+            word_ranges: Vec::new(),
+            position: 0,
+        }
     }
 
     /// Removes the next complete command from `input`, and puts its words into `words`. Returns `false` if more input is needed.
@@ -62,13 +68,13 @@ impl Parser {
         words.clear();
         words.shrink_to(WORDS_KEPT);
         while words.is_empty() {
-            let whole = match (self.announced, input.first()) {
+            let is_complete = match (self.announced, input.first()) {
                 (None, None) => false,
-                (None, Some(b'*')) => self.array_header(input)? && self.strings(input, words)?,
+                (None, Some(b'*')) => self.parse_array_header(input)? && self.parse_strings(input, words)?,
                 (None, Some(_)) => inline_command(input, words)?,
-                (Some(_), _) => self.strings(input, words)?,
+                (Some(_), _) => self.parse_strings(input, words)?,
             };
-            if !whole {
+            if !is_complete {
                 return Ok(false);
             }
         }
@@ -76,7 +82,7 @@ impl Parser {
     }
 
     /// Parses an array header such as `*3\r\n`. Returns `false` if more input is needed.
-    fn array_header(&mut self, input: &[u8]) -> Result<bool, ProtocolError> {
+    fn parse_array_header(&mut self, input: &[u8]) -> Result<bool, ProtocolError> {
         let Some(head) = header_line(input, "too big mbulk count string")? else { return Ok(false) };
         let count = integer::parse(&head[1..]).filter(|count| *count <= WORDS_MAX);
         let count = count.ok_or_else(|| ProtocolError("invalid multibulk length".into()))?;
@@ -89,16 +95,16 @@ impl Parser {
     }
 
     /// Parses the strings of the array. Once all strings have arrived, moves them from `input` to `words` and returns `true`.
-    fn strings(&mut self, input: &mut BytesMut, words: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
-        while self.found.len() < self.announced.unwrap_or(0) {
+    fn parse_strings(&mut self, input: &mut BytesMut, words: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
+        while self.word_ranges.len() < self.announced.unwrap_or(0) {
             let rest = &input[self.position..];
             if rest.first().is_some_and(|kind| *kind != b'$') {
                 return Err(ProtocolError(format!("expected '$', got '{}'", rest[0].escape_ascii())));
             }
             match decode_range(rest) {
                 Ok(Some((RangeFrame::BulkString((start, end)), length))) => {
-                    self.within_unauthenticated_limit(end - start)?;
-                    self.found.push(self.position + start..self.position + end);
+                    self.check_unauthenticated_string(end - start)?;
+                    self.word_ranges.push(self.position + start..self.position + end);
                     self.position += length;
                 }
                 Ok(None) => {
@@ -107,28 +113,28 @@ impl Parser {
                     if length.is_some_and(|length| length > STRING_BYTES_MAX) {
                         return Err(ProtocolError("invalid bulk length".into()));
                     }
-                    self.within_unauthenticated_limit(length.unwrap_or(0))?;
-                    return self.within_limit(input.len().max(length.unwrap_or(0))).map(|()| false);
+                    self.check_unauthenticated_string(length.unwrap_or(0))?;
+                    return self.check_command_size(input.len().max(length.unwrap_or(0))).map(|()| false);
                 }
                 _ => return Err(ProtocolError("invalid bulk length".into())),
             }
         }
-        self.within_limit(self.position)?;
+        self.check_command_size(self.position)?;
         let command = input.split_to(self.position).freeze();
-        words.extend(self.found.drain(..).map(|position| command.slice(position)));
-        self.found.shrink_to(WORDS_KEPT);
+        words.extend(self.word_ranges.drain(..).map(|position| command.slice(position)));
+        self.word_ranges.shrink_to(WORDS_KEPT);
         (self.announced, self.position) = (None, 0);
         Ok(true)
     }
 
-    fn within_unauthenticated_limit(&self, string_bytes: usize) -> Result<(), ProtocolError> {
+    fn check_unauthenticated_string(&self, string_bytes: usize) -> Result<(), ProtocolError> {
         if self.is_unauthenticated && string_bytes > UNAUTHENTICATED_STRING_BYTES_MAX {
             return Err(ProtocolError("unauthenticated bulk length".into()));
         }
         Ok(())
     }
 
-    fn within_limit(&self, bytes: usize) -> Result<(), ProtocolError> {
+    fn check_command_size(&self, bytes: usize) -> Result<(), ProtocolError> {
         if self.is_unauthenticated && bytes > LINE_BYTES_MAX {
             return Err(ProtocolError("unauthenticated command length".into()));
         }

@@ -64,12 +64,13 @@ impl ReadModifyWrite {
     /// The caller must hold back later commands of the connection until this function returns.
     pub(crate) async fn execute(self, node: Node<Store>) -> Result<(Index, Reply), Error> {
         for _ in 0..ATTEMPTS_MAX {
-            let found = read_values(&node, vec![self.key.clone()]).await?.pop().and_then(|(_, value)| value);
-            let (step, reply) = match self.decide(found.as_ref(), wall_time()) {
+            let current =
+                read_values(&node, vec![self.key.clone()]).await?.pop().and_then(|(_, value)| value);
+            let (step, reply) = match self.decide(current.as_ref(), wall_time()) {
                 (Some(step), reply) => (step, reply),
                 (None, reply) => return Ok((Index::ZERO, reply)),
             };
-            let watched = vec![(self.key.clone(), found.map(|value| value.version))];
+            let watched = vec![(self.key.clone(), current.map(|value| value.version))];
             let command = Command::Transaction { watched, steps: vec![step] };
             let (index, response) = node.propose_indexed(command).await?;
             if response != Response::Aborted {
@@ -80,24 +81,25 @@ impl ReadModifyWrite {
         Ok((Index::ZERO, Reply::Error(reply.into())))
     }
 
-    /// Returns the write to propose, if any, and the reply, given the current value `found`.
-    fn decide(&self, found: Option<&Value>, now: LogTime) -> (Option<Step>, Reply) {
+    /// Returns the write to propose, if any, and the reply, given the current value `current`.
+    fn decide(&self, current: Option<&Value>, now: LogTime) -> (Option<Step>, Reply) {
         let decided = match &self.change {
             Change::Expire { millis, conditions } => {
                 let end = LogTime(now.0.saturating_add_signed(*millis));
-                let holds =
-                    |found: &Value| conditions.iter().all(|condition| condition.holds(found.expires_at, end));
-                let happens = found.is_some_and(holds);
+                let holds = |current: &Value| {
+                    conditions.iter().all(|condition| condition.holds(current.expires_at, end))
+                };
+                let applies = current.is_some_and(holds);
                 let step = Step::Expire { key: self.key.clone(), millis: *millis };
-                Ok((happens.then_some(step), Reply::Integer(happens.into())))
+                Ok((applies.then_some(step), Reply::Integer(applies.into())))
             }
             Change::Overwrite { offset, part, value_bytes_max } => {
-                overwritten(found, *offset, part, *value_bytes_max).map(|value| {
+                overwritten(current, *offset, part, *value_bytes_max).map(|value| {
                     let length = Reply::count(value.len());
                     ((!part.is_empty()).then(|| self.replacement(value)), length)
                 })
             }
-            Change::Add(delta) => added(found, *delta).map(|sum| {
+            Change::Add(delta) => added(current, *delta).map(|sum| {
                 let sum = Bytes::from(sum.to_string());
                 (Some(self.replacement(sum.clone())), Reply::Bulk(sum))
             }),
@@ -112,8 +114,13 @@ impl ReadModifyWrite {
     }
 }
 
-fn overwritten(found: Option<&Value>, offset: usize, part: &[u8], bytes_max: usize) -> Result<Bytes, Reply> {
-    let before = found.map_or_else(Bytes::new, |found| found.bytes.clone());
+fn overwritten(
+    current: Option<&Value>,
+    offset: usize,
+    part: &[u8],
+    bytes_max: usize,
+) -> Result<Bytes, Reply> {
+    let before = current.map_or_else(Bytes::new, |current| current.bytes.clone());
     if part.is_empty() {
         return Ok(before);
     }
@@ -124,38 +131,38 @@ fn overwritten(found: Option<&Value>, offset: usize, part: &[u8], bytes_max: usi
     Ok(value.into())
 }
 
-fn added(found: Option<&Value>, delta: Decimal) -> Result<Decimal, Reply> {
-    let before = found.map_or(Some(Decimal::default()), |found| Decimal::parse(&found.bytes));
+fn added(current: Option<&Value>, delta: Decimal) -> Result<Decimal, Reply> {
+    let before = current.map_or(Some(Decimal::default()), |current| Decimal::parse(&current.bytes));
     before.ok_or(Reply::NOT_A_FLOAT)?.plus(delta).ok_or(Reply::NOT_A_FLOAT)
 }
 
-/// Reads `keys` linearizably. If the expiry of a key is undecided, first advances log time by proposing a query.
+/// Reads `keys` linearizably. If a key has expired by the wall clock but not by log time, first advances log time by proposing a query.
 pub(crate) async fn read_values(
     node: &Node<Store>,
     keys: Vec<Bytes>,
 ) -> Result<Vec<(Bytes, Option<Value>)>, Error> {
     let requested = keys.clone();
-    let found = node.read(move |store| store.get_many(requested, wall_time())).await?;
-    if let Ok(found) = found {
-        return Ok(found);
+    let current = node.read(move |store| store.get_many(requested, wall_time())).await?;
+    if let Ok(current) = current {
+        return Ok(current);
     }
     node.propose_indexed(Step::Query(Query::Exists(keys.clone())).into()).await?;
     // If this member's clock is still ahead of the log, log time decides.
-    let found = node.read(move |store| store.get_many(keys, LogTime::ZERO)).await?;
-    Ok(found.unwrap_or_default())
+    let current = node.read(move |store| store.get_many(keys, LogTime::ZERO)).await?;
+    Ok(current.unwrap_or_default())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn decided(change: Change, found: Option<(&'static str, Option<u64>)>) -> (Option<Step>, Reply) {
+    fn decided(change: Change, current: Option<(&'static str, Option<u64>)>) -> (Option<Step>, Reply) {
         let value = |(text, end): (&'static str, Option<u64>)| Value {
             bytes: text.into(),
             expires_at: end.map(LogTime),
             version: 1,
         };
-        ReadModifyWrite { key: "k".into(), change }.decide(found.map(value).as_ref(), LogTime(1000))
+        ReadModifyWrite { key: "k".into(), change }.decide(current.map(value).as_ref(), LogTime(1000))
     }
 
     #[test]
@@ -173,12 +180,12 @@ mod tests {
             (&[Earlier], Some(1500), false),
             (&[HasTtl, Earlier], Some(1501), true),
         ];
-        for (conditions, end, happens) in table {
+        for (conditions, end, applies) in table {
             let change = Change::Expire { millis: 500, conditions: conditions.to_vec() };
             let (step, reply) = decided(change, Some(("v", end)));
             assert_eq!(
                 (step.is_some(), reply),
-                (happens, Reply::Integer(happens.into())),
+                (applies, Reply::Integer(applies.into())),
                 "{conditions:?} {end:?}"
             );
         }

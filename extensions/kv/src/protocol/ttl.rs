@@ -77,14 +77,14 @@ pub(crate) fn set_for(words: &Words<'_>) -> Parsed {
 
 /// Parses EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT, with the arguments `key time [NX | XX | GT | LT]`.
 pub(crate) fn expire(words: &Words<'_>) -> Parsed {
-    let (command, end) = match &words.list[0].to_ascii_lowercase()[..] {
+    let (command, expiry) = match &words.list[0].to_ascii_lowercase()[..] {
         b"expire" => ("expire", Expiry::In(Unit::Seconds)),
         b"pexpire" => ("pexpire", Expiry::In(Unit::Millis)),
         b"expireat" => ("expireat", Expiry::At(Unit::Seconds)),
         _ => ("pexpireat", Expiry::At(Unit::Millis)),
     };
     let conditions = conditions(&words.list[3..])?;
-    let millis = end.millis(&words.list[2], command)?;
+    let millis = expiry.millis(&words.list[2], command)?;
     let key = words.key(1)?;
     if conditions.is_empty() {
         return Ok(Request::Step(Step::Expire { key, millis }));
@@ -116,23 +116,23 @@ fn conditions(words: &[Bytes]) -> Result<Vec<ExpireIf>, Reply> {
 /// Parses `GETEX key [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | PERSIST]`.
 pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
     let key = words.key(1)?;
-    let (mut end, mut persists): (Option<(Expiry, &Bytes)>, _) = (None, false);
+    let (mut expiry, mut persists): (Option<(Expiry, &Bytes)>, _) = (None, false);
     let mut options = words.list[2..].iter();
     while let Some(option) = options.next() {
         let option = option.to_ascii_lowercase();
-        if option == b"persist" && end.is_none() {
+        if option == b"persist" && expiry.is_none() {
             persists = true;
             continue;
         }
-        let named = Expiry::of_option(&option).filter(|named| end.is_none_or(|(before, _)| before == *named));
-        let named = named.filter(|_| !persists).ok_or(Reply::SYNTAX_ERROR)?;
-        end = Some((named, options.next().ok_or(Reply::SYNTAX_ERROR)?));
+        let form = Expiry::of_option(&option).filter(|form| expiry.is_none_or(|(before, _)| before == *form));
+        let form = form.filter(|_| !persists).ok_or(Reply::SYNTAX_ERROR)?;
+        expiry = Some((form, options.next().ok_or(Reply::SYNTAX_ERROR)?));
     }
-    let change = match end {
+    let change = match expiry {
         None if !persists => return Ok(Request::Query(Query::Get(key), ReplyFormat::Plain)),
         None => Step::Persist { key: key.clone() },
-        Some((end, word)) => {
-            let millis = i64::try_from(end.lifetime(word, "getex")?).unwrap_or(i64::MAX);
+        Some((expiry, word)) => {
+            let millis = i64::try_from(expiry.lifetime(word, "getex")?).unwrap_or(i64::MAX);
             Step::Expire { key: key.clone(), millis }
         }
     };

@@ -64,7 +64,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 pub(crate) fn error_for(name: &[u8]) -> Option<Reply> {
     let contains_name =
         |commands: &str| commands.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name));
-    let (what, _) = UNSUPPORTED.iter().find(|(_, commands)| contains_name(commands))?;
+    let (feature, _) = UNSUPPORTED.iter().find(|(_, commands)| contains_name(commands))?;
     let name = truncated(name, name.len());
-    Some(Reply::error(format!("ERR unknown command '{name}': this server has no {what}")))
+    Some(Reply::error(format!("ERR unknown command '{name}': this server has no {feature}")))
 }

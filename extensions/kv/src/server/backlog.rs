@@ -27,17 +27,17 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Backlog {
     bytes_max: usize,
-    held: AtomicUsize,
+    charged_bytes: AtomicUsize,
     stall_timeout: Duration,
 }
 
 impl Backlog {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, held: AtomicUsize::new(0), stall_timeout: STALL_TIMEOUT }
+        Self { bytes_max, charged_bytes: AtomicUsize::new(0), stall_timeout: STALL_TIMEOUT }
     }
 
     fn free_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.held.load(Relaxed))
+        self.bytes_max.saturating_sub(self.charged_bytes.load(Relaxed))
     }
 
     /// Completes when the budget is exhausted, but not before `from`.
@@ -56,7 +56,7 @@ pub(crate) struct ReplyBuffer {
     /// Whether a flush is due. TLS may buffer written bytes until a flush.
     is_unflushed: bool,
     /// Number of bytes charged to `backlog`.
-    held: usize,
+    charged_bytes: usize,
     backlog: Arc<Backlog>,
     /// The time since which the client has accepted no bytes.
     stalled_since: Option<Instant>,
@@ -64,7 +64,7 @@ pub(crate) struct ReplyBuffer {
 
 impl ReplyBuffer {
     pub(crate) fn new(backlog: Arc<Backlog>) -> Self {
-        Self { bytes: BytesMut::new(), is_unflushed: false, held: 0, backlog, stalled_since: None }
+        Self { bytes: BytesMut::new(), is_unflushed: false, charged_bytes: 0, backlog, stalled_since: None }
     }
 
     /// Returns whether all replies have been written and flushed.
@@ -75,17 +75,17 @@ impl ReplyBuffer {
     /// Returns the current size limit of the buffer, which the last reply may exceed.
     /// `is_blocked` means that received commands cannot start until replies leave the pipeline.
     pub(crate) fn bytes_max(&self, is_blocked: bool) -> usize {
-        let bytes_max = UNCOUNTED_BYTES + self.held + self.backlog.free_bytes();
+        let bytes_max = UNCOUNTED_BYTES + self.charged_bytes + self.backlog.free_bytes();
         if is_blocked { bytes_max } else { bytes_max.min(BATCH_BYTES) }
     }
 
-    /// Charges the current size of the buffer to the backlog.
+    /// Charges the current size of the buffer, less `UNCOUNTED_BYTES`, to the backlog.
     pub(crate) fn update_backlog(&mut self) {
-        let held = self.bytes.len().saturating_sub(UNCOUNTED_BYTES);
-        if held != self.held {
-            self.backlog.held.fetch_add(held, Relaxed);
-            self.backlog.held.fetch_sub(self.held, Relaxed);
-            self.held = held;
+        let charged_bytes = self.bytes.len().saturating_sub(UNCOUNTED_BYTES);
+        if charged_bytes != self.charged_bytes {
+            self.backlog.charged_bytes.fetch_add(charged_bytes, Relaxed);
+            self.backlog.charged_bytes.fetch_sub(self.charged_bytes, Relaxed);
+            self.charged_bytes = charged_bytes;
         }
     }
 
@@ -133,7 +133,7 @@ async fn write(
 
 impl Drop for ReplyBuffer {
     fn drop(&mut self) {
-        self.backlog.held.fetch_sub(self.held, Relaxed);
+        self.backlog.charged_bytes.fetch_sub(self.charged_bytes, Relaxed);
     }
 }
 
@@ -175,8 +175,8 @@ mod tests {
                 filled(&backlog, bytes_max)
             })
             .collect();
-        let held: usize = clients.iter().map(|client| client.bytes.len()).sum();
-        assert_eq!(held, BYTES_MAX + clients.len() * (16 << 10), "the limit that --help documents");
+        let buffered: usize = clients.iter().map(|client| client.bytes.len()).sum();
+        assert_eq!(buffered, BYTES_MAX + clients.len() * (16 << 10), "the limit that --help documents");
     }
 
     #[tokio::test]

@@ -19,34 +19,34 @@ use crate::state::store::Store;
 const ALL: [&str; 3] = ["all", "default", "everything"];
 
 fn is_wanted(section: &str, requested: &[Bytes]) -> bool {
-    let named =
+    let selects_section =
         |word: &Bytes| [section].iter().chain(&ALL).any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-    requested.is_empty() || requested.iter().any(named)
+    requested.is_empty() || requested.iter().any(selects_section)
 }
 
 /// Returns the reply to `INFO [section...]`, without the keyspace section.
-pub(crate) fn info(requested: &[Bytes], of: &Arc<Server>) -> Reply {
-    let status = of.node.status();
+pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
+    let status = server.node.status();
     let leader = admin::leader(&status).map_or("-1".to_owned(), |leader| leader.to_string());
-    let server = format!(
+    let server_section = format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nquorate_version:{}\r\nprocess_id:{}\r\n\
          tcp_port:{}\r\nuptime_in_seconds:{}\r\n",
         env!("CARGO_PKG_VERSION"),
         std::process::id(),
-        of.port,
-        of.since.elapsed().as_secs()
+        server.port,
+        server.since.elapsed().as_secs()
     );
     let clients = format!(
         "# Clients\r\nconnected_clients:{}\r\nmaxclients:{}\r\nblocked_clients:0\r\n",
-        Arc::strong_count(of) - 1,
-        of.limits.connections_max
+        Arc::strong_count(server) - 1,
+        server.limits.connections_max
     );
     let memory = format!("# Memory\r\nused_memory:{}\r\n", resident_bytes().unwrap_or(0));
     let stats = format!(
         "# Stats\r\ntotal_connections_received:{}\r\ntotal_commands_processed:{}\r\nacl_access_denied_auth:{}\r\n",
-        of.connections_received.load(Relaxed),
-        of.commands.load(Relaxed),
-        of.denied.load(Relaxed)
+        server.connections_received.load(Relaxed),
+        server.commands.load(Relaxed),
+        server.denied.load(Relaxed)
     );
     // Every member accepts writes, which is what clients mean by a master.
     let replication = format!(
@@ -60,7 +60,7 @@ pub(crate) fn info(requested: &[Bytes], of: &Arc<Server>) -> Reply {
         status.engine
     );
     let all = [
-        ("server", server),
+        ("server", server_section),
         ("clients", clients),
         ("memory", memory),
         ("stats", stats),
@@ -84,11 +84,11 @@ pub(crate) async fn with_keyspace(node: Node<Store>, text: Bytes) -> Reply {
     let counted = timeout(COUNT_TIMEOUT, node.read_at(ReadLevel::AtLeast(Index::ZERO), Store::counts)).await;
     // As in Redis, an empty database is omitted.
     let database = match counted {
-        Ok(Ok((keys @ 1.., ending))) => format!("db0:keys={keys},expires={ending},avg_ttl=0\r\n"),
+        Ok(Ok((keys @ 1.., with_ttl))) => format!("db0:keys={keys},expires={with_ttl},avg_ttl=0\r\n"),
         _ => String::new(),
     };
-    let between = if text.is_empty() { "" } else { "\r\n" };
-    Reply::text(format!("{}{between}# Keyspace\r\n{database}", String::from_utf8_lossy(&text)))
+    let separator = if text.is_empty() { "" } else { "\r\n" };
+    Reply::text(format!("{}{separator}# Keyspace\r\n{database}", String::from_utf8_lossy(&text)))
 }
 
 /// Returns the resident memory of this process in bytes, on systems with `/proc`.

@@ -71,7 +71,7 @@ pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
     /// Returns whether a line may be logged now. If so, starts a new interval.
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn try_acquire(&self) -> bool {
         let mut last_logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
         if is_due {
@@ -100,16 +100,16 @@ impl Server {
         }
     }
 
-    fn log_disconnect(&self, client: Option<SocketAddr>, ending: &CloseReason) {
-        if self.disconnect_log.is_due() {
-            self.warn(client, format_args!("was disconnected: {ending}"));
+    fn log_disconnect(&self, client: Option<SocketAddr>, reason: &CloseReason) {
+        if self.disconnect_log.try_acquire() {
+            self.warn(client, format_args!("was disconnected: {reason}"));
         }
     }
 
     /// Counts a failed authentication, and logs the total at most once per minute.
     pub(crate) fn log_denied(&self, client: Option<SocketAddr>) {
         let denied = self.denied.fetch_add(1, Relaxed) + 1;
-        if self.denied_log.is_due() {
+        if self.denied_log.try_acquire() {
             self.warn(
                 client,
                 format_args!("gave a wrong user or password; such attempts since the start: {denied}"),
@@ -117,9 +117,9 @@ impl Server {
         }
     }
 
-    fn warn(&self, client: Option<SocketAddr>, did: fmt::Arguments<'_>) {
+    fn warn(&self, client: Option<SocketAddr>, event: fmt::Arguments<'_>) {
         let client = client.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
-        console::warn(format_args!("node {}: the client at {client} {did}", self.node.status().node));
+        console::warn(format_args!("node {}: the client at {client} {event}", self.node.status().node));
     }
 }
 
@@ -206,7 +206,7 @@ async fn serve_client(server: Arc<Server>, stream: TcpStream, tls: Option<Listen
     server.unauthenticated.remove(id);
     match ended {
         Ok(()) | Err(CloseReason::Io(_)) => {}
-        Err(ending) => server.log_disconnect(client, &ending),
+        Err(reason) => server.log_disconnect(client, &reason),
     }
 }
 

@@ -31,26 +31,28 @@ pub(crate) struct PasswordOptions {
 impl PasswordOptions {
     /// Returns the passwords from the command line or from their files. An error names the file and the fault.
     pub(crate) fn load(&self) -> Result<Passwords, String> {
-        let of = |typed: &Option<Password>, file: &Option<PathBuf>| match file {
+        let load_one = |inline: &Option<Password>, file: &Option<PathBuf>| match file {
             Some(file) => read(file).map(|password| Some(Password::new(&password))),
-            None => Ok(typed.clone()),
+            None => Ok(inline.clone()),
         };
         Ok(Passwords {
-            default: of(&self.requirepass, &self.requirepass_file)?,
-            admin: of(&self.adminpass, &self.adminpass_file)?,
+            default: load_one(&self.requirepass, &self.requirepass_file)?,
+            admin: load_one(&self.adminpass, &self.adminpass_file)?,
         })
     }
 }
 
 /// Reads a password file, which must have a single line. An error names the file and the fault.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
-    let wrong = |problem: &str| format!("cannot take the password from {}: {problem}", path.display());
-    let bytes = fs::read(path).map_err(|error| wrong(&format!("{error}; correct its path or its rights")))?;
-    let line = str::from_utf8(trim(&bytes)).map_err(|_| wrong("it is no text in UTF-8; save it as such"))?;
+    let invalid = |problem: &str| format!("cannot take the password from {}: {problem}", path.display());
+    let bytes =
+        fs::read(path).map_err(|error| invalid(&format!("{error}; correct its path or its rights")))?;
+    let line =
+        str::from_utf8(trim(&bytes)).map_err(|_| invalid("it is no text in UTF-8; save it as such"))?;
     match line {
-        "" => Err(wrong("it is empty; write the password into it")),
+        "" => Err(invalid("it is empty; write the password into it")),
         line if line.contains(['\r', '\n', '\0']) => {
-            Err(wrong("it has more than one line of text; is it the right file?"))
+            Err(invalid("it has more than one line of text; is it the right file?"))
         }
         line => Ok(line.to_owned()),
     }
@@ -76,7 +78,7 @@ impl Password {
     /// Parses a command-line argument. Rejects an empty password, so that an unset shell variable cannot leave the port open.
     fn parse(word: &str) -> Result<Self, &'static str> {
         if trim(word.as_bytes()).is_empty() {
-            Err("it is empty; leave the option out to ask for none")
+            Err("it is empty; leave the option out to require no password")
         } else {
             Ok(Self::new(word))
         }
@@ -123,7 +125,7 @@ impl Passwords {
 
     /// Returns the permission of `user`, or `None` if the user is unknown or the password is wrong.
     pub(crate) fn permission(&self, user: &[u8], given: &[u8]) -> Option<Permission> {
-        let (own, others, permission) = match user {
+        let (user_password, fallback, permission) = match user {
             b"default" if self.default.is_some() && self.admin.is_some() => {
                 (&self.default, &None, Permission::Write)
             }
@@ -131,7 +133,7 @@ impl Passwords {
             b"admin" => (&self.admin, &self.default, Permission::Administer),
             _ => return None,
         };
-        let password = own.as_ref().or(others.as_ref());
+        let password = user_password.as_ref().or(fallback.as_ref());
         // As in Redis, a user without a password accepts any password.
         password.is_none_or(|password| password.matches(given)).then_some(permission)
     }
@@ -152,12 +154,15 @@ mod tests {
             assert_eq!(one.anonymous_permission(), None);
             for user in [&b"default"[..], b"admin"] {
                 assert_eq!(one.permission(user, b"one"), Some(Administer));
-                assert_eq!([&b""[..], b"On", b"onee"].map(|wrong| one.permission(user, wrong)), [None; 3]);
+                assert_eq!(
+                    [&b""[..], b"On", b"onee"].map(|invalid| one.permission(user, invalid)),
+                    [None; 3]
+                );
             }
             assert_eq!(one.permission(b"nobody", b"one"), None);
             let as_saved = ["one\r", "\u{feff}one", "\u{feff}one\r"];
             let taken = as_saved.map(|given| one.permission(b"default", given.as_bytes()));
-            assert_eq!(taken, [Some(Administer); 3], "a shell gives them so");
+            assert_eq!(taken, [Some(Administer); 3], "a byte order mark and a line ending are ignored");
         }
         let two = passwords(Some("one"), Some("two"));
         assert_eq!(

@@ -86,7 +86,8 @@ enum ReadBatch {
 
 type BatchedQuery = (Query, ReplyFormat);
 
-/// The replies to all queries of a batch, or all queries if the expiry of a key is undecided and they must go through the log.
+/// The replies to all queries of a batch. `Err` returns the queries, which must go through the log because the expiry of a key is
+/// undecided: the key has expired by the wall clock, but not yet by log time.
 type Outcome = Result<Vec<Reply>, Vec<BatchedQuery>>;
 
 type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;

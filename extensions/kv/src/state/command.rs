@@ -162,11 +162,13 @@ impl Response {
     /// Returns the approximate size in bytes, in memory and on the wire.
     pub fn bytes(&self) -> usize {
         const PART_BYTES: usize = size_of::<Response>();
-        let of = |value: &Bytes| PART_BYTES + value.len();
+        let value_bytes = |value: &Bytes| PART_BYTES + value.len();
         match self {
-            Self::Value(value) => of(value),
-            Self::Values(values) => values.iter().map(|value| value.as_ref().map_or(PART_BYTES, of)).sum(),
-            Self::Page { keys, .. } => keys.iter().map(of).sum(),
+            Self::Value(value) => value_bytes(value),
+            Self::Values(values) => {
+                values.iter().map(|value| value.as_ref().map_or(PART_BYTES, value_bytes)).sum()
+            }
+            Self::Page { keys, .. } => keys.iter().map(value_bytes).sum(),
             Self::Many(responses) => responses.iter().map(Self::bytes).sum(),
             _ => PART_BYTES,
         }

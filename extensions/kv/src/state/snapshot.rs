@@ -51,23 +51,23 @@ impl StoreSnapshot {
     pub(crate) fn read_from(from: &mut dyn Read) -> Result<Store, Failure> {
         let from = &mut io::BufReader::new(from);
         if &read_array(from)? != MAGIC {
-            return Err(Failure("the snapshot is not one of this store".into()));
+            return Err(Failure("the snapshot was not written by quorate-kv".into()));
         }
         let mut store = Store { time: LogTime(read_u64(from)?), ..Store::default() };
         let changes = read_u64(from)?;
-        let mut left = read_u64(from)?;
-        let mut second = Vec::with_capacity(INTERLEAVED);
-        while left > 0 {
-            for number in 0..left.min(2 * INTERLEAVED as u64) {
+        let mut remaining = read_u64(from)?;
+        let mut skipped = Vec::with_capacity(INTERLEAVED);
+        while remaining > 0 {
+            for number in 0..remaining.min(2 * INTERLEAVED as u64) {
                 let (key, value) = read_pair(from)?;
-                left -= 1;
+                remaining -= 1;
                 if number % 2 == 0 {
                     store.insert(key, value);
                 } else {
-                    second.push((key, value));
+                    skipped.push((key, value));
                 }
             }
-            second.drain(..).for_each(|(key, value)| store.insert(key, value));
+            skipped.drain(..).for_each(|(key, value)| store.insert(key, value));
         }
         store.changes = changes;
         if !from.fill_buf()?.is_empty() {

@@ -22,10 +22,10 @@ use super::snapshot::StoreSnapshot;
 
 /// Maximum number of expired keys that a command removes. Most commands add at most 1 key, so removal catches up.
 pub(crate) const RECLAIMED_PER_COMMAND_MAX: usize = 16;
-/// Maximum number of expired keys that a DBSIZE in the log removes. The sweeper proposes DBSIZE while no client writes.
+/// Maximum number of expired keys that a DBSIZE in the log removes. A background task proposes DBSIZE while no client writes.
 pub(crate) const RECLAIMED_BY_COUNT_MAX: usize = 1000;
 /// Maximum size in bytes of a response with several parts. A short command can request 1,000 large values, and every replica builds the
-/// response.
+/// response. A larger response is replaced by `Response::LeftOut`.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// Maximum number of keys for applying commands on the node's task. With more keys, KEYS and FLUSHALL would delay heartbeats, so the store
 /// moves to its own thread.
@@ -82,8 +82,12 @@ impl Store {
     /// Evaluates a query. `now` is the wall clock of the serving node. Never fails if `now` is at or before the log time.
     pub(crate) fn evaluate(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
         let response = self.respond(query, now)?;
-        let is_one = matches!(response, Response::Value(_));
-        Ok(if is_one || response.bytes() <= RESPONSE_BYTES_MAX { response } else { Response::LeftOut })
+        let is_single_value = matches!(response, Response::Value(_));
+        Ok(if is_single_value || response.bytes() <= RESPONSE_BYTES_MAX {
+            response
+        } else {
+            Response::LeftOut
+        })
     }
 
     fn respond(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
@@ -244,7 +248,7 @@ impl Store {
         let needs_previous =
             condition != Condition::Always || lifetime == Lifetime::Kept || answer == SetAnswer::Previous;
         let before = if needs_previous { self.live(&key) } else { None };
-        let happens = match condition {
+        let condition_holds = match condition {
             Condition::Always => true,
             Condition::IfAbsent => before.is_none(),
             Condition::IfPresent => before.is_some(),
@@ -256,11 +260,11 @@ impl Store {
         };
         let response = match answer {
             SetAnswer::Previous => before.map(|before| before.bytes.clone()).into(),
-            SetAnswer::Flag => happens.into(),
-            SetAnswer::Done if happens => Response::Ok,
+            SetAnswer::Flag => condition_holds.into(),
+            SetAnswer::Done if condition_holds => Response::Ok,
             SetAnswer::Done => Response::Nil,
         };
-        if happens {
+        if condition_holds {
             self.put(key, value, expires_at);
         }
         response

@@ -19,7 +19,7 @@ struct TestStore {
 }
 
 impl TestStore {
-    fn at(&mut self, time: u64, words: &str) -> Response {
+    fn apply_at(&mut self, time: u64, words: &str) -> Response {
         self.index += 1;
         let at = ApplyContext { index: Index(self.index), offset: 0, time: LogTime(time) };
         self.store.apply(at, step(words).into())
@@ -48,7 +48,7 @@ const ZERO: Response = Response::Integer(0);
 
 #[test]
 fn apply_command_table_responds_as_redis_documents() {
-    let mut served = TestStore::default();
+    let mut test_store = TestStore::default();
     let table = [
         ("GET k", Response::Nil),
         ("SET k v", Response::Ok),
@@ -81,27 +81,27 @@ fn apply_command_table_responds_as_redis_documents() {
         ("DBSIZE", ZERO),
     ];
     for (words, expected) in table {
-        assert_eq!(served.at(0, words), expected, "{words}");
+        assert_eq!(test_store.apply_at(0, words), expected, "{words}");
     }
 }
 
 #[test]
 fn key_expired_by_log_time_stays_expired() {
-    let mut served = TestStore::default();
-    served.at(1000, "SET k v PX 500");
-    assert_eq!(served.at(1200, "PTTL k"), Response::Integer(300));
-    assert_eq!(served.at(1499, "GET k"), value("v"));
+    let mut test_store = TestStore::default();
+    test_store.apply_at(1000, "SET k v PX 500");
+    assert_eq!(test_store.apply_at(1200, "PTTL k"), Response::Integer(300));
+    assert_eq!(test_store.apply_at(1499, "GET k"), value("v"));
     // Log time is monotonic, so an expired key stays expired.
-    assert_eq!(served.at(1500, "GET k"), Response::Nil);
-    assert_eq!(served.at(1400, "GET k"), Response::Nil);
-    assert_eq!(served.at(1500, "TTL k"), Response::Integer(-2));
-    assert_eq!(served.at(1500, "SETNX k w"), ONE);
-    assert_eq!(served.at(1500, "TTL k"), Response::Integer(-1));
+    assert_eq!(test_store.apply_at(1500, "GET k"), Response::Nil);
+    assert_eq!(test_store.apply_at(1400, "GET k"), Response::Nil);
+    assert_eq!(test_store.apply_at(1500, "TTL k"), Response::Integer(-2));
+    assert_eq!(test_store.apply_at(1500, "SETNX k w"), ONE);
+    assert_eq!(test_store.apply_at(1500, "TTL k"), Response::Integer(-1));
 }
 
 #[test]
 fn ttl_after_writes_is_kept_replaced_or_removed() {
-    let mut served = TestStore::default();
+    let mut test_store = TestStore::default();
     let table = [
         ("SET k 1 EX 10", Response::Ok),
         ("INCR k", Response::Integer(2)),
@@ -122,96 +122,97 @@ fn ttl_after_writes_is_kept_replaced_or_removed() {
         ("EXPIRE k 5", ZERO),
     ];
     for (words, expected) in table {
-        assert_eq!(served.at(0, words), expected, "{words}");
+        assert_eq!(test_store.apply_at(0, words), expected, "{words}");
     }
-    assert_eq!(served.store.expiries.count_expired(LogTime(u64::MAX)), 0);
+    assert_eq!(test_store.store.expiries.count_expired(LogTime(u64::MAX)), 0);
 }
 
 #[test]
 fn expired_keys_are_hidden_and_reclaimed_incrementally() {
-    let mut served = TestStore::default();
+    let mut test_store = TestStore::default();
     let many = RECLAIMED_PER_COMMAND_MAX * 3;
     for number in 0..many {
-        served.at(0, &format!("SET {number} v PX {}", 1 + number));
+        test_store.apply_at(0, &format!("SET {number} v PX {}", 1 + number));
     }
-    assert_eq!(served.at(0, "DBSIZE"), Response::count(many));
+    assert_eq!(test_store.apply_at(0, "DBSIZE"), Response::count(many));
     for cleared in 1..=2 {
-        assert_eq!(served.at(1_000_000, "GET 1"), Response::Nil);
-        assert_eq!(served.store.keys.len(), many - cleared * RECLAIMED_PER_COMMAND_MAX);
+        assert_eq!(test_store.apply_at(1_000_000, "GET 1"), Response::Nil);
+        assert_eq!(test_store.store.keys.len(), many - cleared * RECLAIMED_PER_COMMAND_MAX);
     }
-    assert_eq!(served.at(1_000_000, "KEYS *"), values(&[]));
+    assert_eq!(test_store.apply_at(1_000_000, "KEYS *"), values(&[]));
 }
 
 /// The sweeper proposes DBSIZE to advance log time and to remove many expired keys at once.
 #[test]
 fn dbsize_with_expired_keys_reclaims_a_large_batch() {
-    let mut served = TestStore::default();
+    let mut test_store = TestStore::default();
     let many = RECLAIMED_BY_COUNT_MAX * 2;
     for number in 0..many {
-        served.at(0, &format!("SET {number} v PX 12"));
+        test_store.apply_at(0, &format!("SET {number} v PX 12"));
     }
-    served.at(0, "SET stays v");
-    assert_eq!(served.store.next_expiry(), Some((LogTime(12), "0".into())));
+    test_store.apply_at(0, "SET stays v");
+    assert_eq!(test_store.store.next_expiry(), Some((LogTime(12), "0".into())));
     for cleared in 1..=2 {
-        assert_eq!(served.at(100, "DBSIZE"), ONE);
-        assert_eq!(served.store.keys.len(), 1 + many - cleared * RECLAIMED_BY_COUNT_MAX);
+        assert_eq!(test_store.apply_at(100, "DBSIZE"), ONE);
+        assert_eq!(test_store.store.keys.len(), 1 + many - cleared * RECLAIMED_BY_COUNT_MAX);
     }
-    assert_eq!(served.store.next_expiry(), None);
+    assert_eq!(test_store.store.next_expiry(), None);
 }
 
 /// A member that was restored from a snapshot holds no expired keys. Other members may hold some, but must respond in the same way.
 #[test]
 fn expired_keys_are_absent_from_snapshots_and_responses() {
-    let mut held = TestStore::default();
+    let mut original = TestStore::default();
     for number in 0..200 {
-        held.at(0, &format!("SET {number} v PX {}", if number % 2 == 0 { 10 } else { 10_000 }));
+        original.apply_at(0, &format!("SET {number} v PX {}", if number % 2 == 0 { 10 } else { 10_000 }));
     }
-    held.at(20, "SET last v");
-    assert!(held.store.keys.len() > 101, "some expired keys are still stored");
+    original.apply_at(20, "SET last v");
+    assert!(original.store.keys.len() > 101, "some expired keys are still stored");
     let mut bytes = Vec::new();
-    held.store.snapshot().write_to(&mut bytes).unwrap();
+    original.store.snapshot().write_to(&mut bytes).unwrap();
     let mut restored = TestStore::default();
     restored.store.restore(&mut &bytes[..]).unwrap();
     assert_eq!(restored.store.keys.len(), 101);
     for words in ["DBSIZE", "SCAN 0", "SCAN 0 COUNT 70", "KEYS *", "EXISTS 0 1 2", "DEL 4 5", "SETNX 6 v"] {
-        assert_eq!(held.at(20, words), restored.at(20, words), "{words}");
+        assert_eq!(original.apply_at(20, words), restored.apply_at(20, words), "{words}");
     }
 }
 
 #[test]
 fn query_expiry_between_log_and_wall_time_is_undecided() {
-    let mut served = TestStore::default();
-    served.at(1000, "SET short v PX 500");
-    served.at(1000, "SET long v PX 5000");
-    served.at(1000, "SET for-ever v");
+    let mut test_store = TestStore::default();
+    test_store.apply_at(1000, "SET short v PX 500");
+    test_store.apply_at(1000, "SET long v PX 5000");
+    test_store.apply_at(1000, "SET for-ever v");
     let get = |key: &'static str| Query::Get(key.into());
-    let evaluate = |served: &TestStore, query: &Query, now: u64| served.store.evaluate(query, LogTime(now));
+    let evaluate =
+        |test_store: &TestStore, query: &Query, now: u64| test_store.store.evaluate(query, LogTime(now));
 
-    assert_eq!(evaluate(&served, &get("short"), 1499), Ok(value("v")));
-    assert_eq!(evaluate(&served, &Query::Count, 1499), Ok(Response::Integer(3)));
+    assert_eq!(evaluate(&test_store, &get("short"), 1499), Ok(value("v")));
+    assert_eq!(evaluate(&test_store, &Query::Count, 1499), Ok(Response::Integer(3)));
     for query in [get("short"), Query::Count, Query::Keys("*".into()), Query::Exists(vec!["short".into()])] {
-        assert_eq!(evaluate(&served, &query, 1500), Err(Undecided), "{query:?}");
+        assert_eq!(evaluate(&test_store, &query, 1500), Err(Undecided), "{query:?}");
     }
-    assert_eq!(evaluate(&served, &get("for-ever"), 1500), Ok(value("v")));
+    assert_eq!(evaluate(&test_store, &get("for-ever"), 1500), Ok(value("v")));
     let time_to_live = Query::TimeToLive { key: "long".into(), unit: Unit::Millis };
-    assert_eq!(evaluate(&served, &time_to_live, 1500), Ok(Response::Integer(4500)));
+    assert_eq!(evaluate(&test_store, &time_to_live, 1500), Ok(Response::Integer(4500)));
     // A wall clock behind the log time is ignored.
-    assert_eq!(evaluate(&served, &time_to_live, 1), Ok(Response::Integer(5000)));
+    assert_eq!(evaluate(&test_store, &time_to_live, 1), Ok(Response::Integer(5000)));
 
-    served.at(1500, "GET short");
-    assert_eq!(evaluate(&served, &get("short"), 1), Ok(Response::Nil));
-    assert_eq!(evaluate(&served, &Query::Count, 1500), Ok(Response::Integer(2)));
+    test_store.apply_at(1500, "GET short");
+    assert_eq!(evaluate(&test_store, &get("short"), 1), Ok(Response::Nil));
+    assert_eq!(evaluate(&test_store, &Query::Count, 1500), Ok(Response::Integer(2)));
 }
 
 #[test]
 fn snapshot_after_later_writes_restores_original_store() {
-    let mut served = TestStore::default();
+    let mut test_store = TestStore::default();
     for number in 0..100 {
-        served.at(number, &format!("SET key-{number} value-{number} PX 1000"));
+        test_store.apply_at(number, &format!("SET key-{number} value-{number} PX 1000"));
     }
-    served.at(100, "SET for-ever v");
-    let snapshot = served.store.snapshot();
-    served.at(100, "FLUSHALL");
+    test_store.apply_at(100, "SET for-ever v");
+    let snapshot = test_store.store.snapshot();
+    test_store.apply_at(100, "FLUSHALL");
 
     let mut bytes = Vec::new();
     snapshot.clone().write_to(&mut bytes).unwrap();
@@ -230,12 +231,12 @@ fn snapshot_after_later_writes_restores_original_store() {
 
 #[test]
 fn append_over_limit_in_command_is_rejected() {
-    let mut served = TestStore::default();
-    served.at(0, "SET k 12345678");
+    let mut test_store = TestStore::default();
+    test_store.apply_at(0, "SET k 12345678");
     let append = Step::Append { key: "k".into(), tail: "9".into(), value_bytes_max: 8 };
     let at = ApplyContext { index: Index(2), offset: 0, time: LogTime::ZERO };
-    assert_eq!(served.store.apply(at, append.into()), Response::Refused(Refusal::TooLong));
-    assert_eq!(served.at(0, "STRLEN k"), Response::Integer(8));
+    assert_eq!(test_store.store.apply(at, append.into()), Response::Refused(Refusal::TooLong));
+    assert_eq!(test_store.apply_at(0, "STRLEN k"), Response::Integer(8));
 }
 
 #[test]
@@ -260,18 +261,18 @@ fn parse_set_options_yields_step() {
 /// Every replica builds the response. A replica that ran out of memory for it would do so again on replay.
 #[test]
 fn response_over_size_limit_is_omitted() {
-    let mut served = TestStore::default();
+    let mut test_store = TestStore::default();
     let long = Bytes::from(vec![7; 1 << 20]);
     let at = |index| ApplyContext { index: Index(index), offset: 0, time: LogTime::ZERO };
-    served.store.apply(at(1), Step::SetMany(vec![("k".into(), long.clone())]).into());
+    test_store.store.apply(at(1), Step::SetMany(vec![("k".into(), long.clone())]).into());
 
     let all = Query::GetMany(vec!["k".into(); 33]);
-    assert_eq!(served.store.evaluate(&all, LogTime::ZERO), Ok(Response::LeftOut));
+    assert_eq!(test_store.store.evaluate(&all, LogTime::ZERO), Ok(Response::LeftOut));
     let mut steps = vec![Step::Query(Query::Get("k".into())); 40];
     steps.push(Step::Add { key: "n".into(), delta: 1 });
-    let answered = served.store.apply(at(2), Command::Transaction { watched: Vec::new(), steps });
-    let Response::Many(replies) = answered else { panic!("not answered as a transaction: {answered:?}") };
+    let response = test_store.store.apply(at(2), Command::Transaction { watched: Vec::new(), steps });
+    let Response::Many(replies) = response else { panic!("not the response of a transaction: {response:?}") };
     assert_eq!((replies.len(), &replies[0]), (41, &Response::Value(long)));
     assert_eq!(replies[31..], vec![Response::LeftOut; 10]);
-    assert_eq!(served.at(0, "GET n"), value("1"), "the write was applied");
+    assert_eq!(test_store.apply_at(0, "GET n"), value("1"), "the write was applied");
 }

@@ -22,8 +22,8 @@ fn long_pipeline_sent_before_reading_completes() {
     let cluster = Cluster::start();
     let text = "x".repeat(1000);
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("all members serve");
-    stream.set_write_timeout(Some(TIMEOUT)).expect("a time limit");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("the timeout can be set");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout can be set");
     stream.write_all(&encode(&["ECHO", &text]).repeat(COMMANDS)).expect("the server accepts all commands");
     let mut replies = vec![0; COMMANDS * format!("$1000\r\n{text}\r\n").len()];
     stream.read_exact(&mut replies).expect("the server replies to all commands");
@@ -38,7 +38,7 @@ fn http_request_executes_no_command() {
     for head in ["POST / HTTP/1.0\r\n\r\n", "PUT / HTTP/1.1\r\nHost: localhost\r\n\r\n"] {
         let mut stream =
             TcpStream::connect(("127.0.0.1", cluster.client_port(1))).expect("all members serve");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout can be set");
         stream
             .write_all(format!("{head}SET posted 1\r\nECHO done\r\n").as_bytes())
             .expect("the server accepts the bytes");
@@ -57,14 +57,14 @@ fn unsupported_command_error_names_missing_feature() {
         let reply: RedisResult<String> = cluster.query(1, words);
         reply.expect_err("the command is unsupported").to_string()
     };
-    for (command, what) in [
+    for (command, feature) in [
         ("EVAL", "scripts"),
         ("subscribe", "publish and subscribe"),
         ("HSET", "hashes"),
         ("RENAME", "way to rename"),
         ("BGSAVE", "need of it: every change is on the disks"),
     ] {
-        assert!(output(&[command, "a", "b"]).contains(&format!("this server has no {what}")), "{command}");
+        assert!(output(&[command, "a", "b"]).contains(&format!("this server has no {feature}")), "{command}");
     }
     // The HELP that the error recommends must exist.
     for command in ["CLIENT", "COMMAND", "CONFIG"] {
@@ -118,8 +118,8 @@ fn memory_after_flushall_is_released() {
     }
     let full = resident(&cluster, 1);
     assert!(full > 100_000_000, "{full} bytes");
-    wait_for("the keys to go", || command(&["FLUSHALL"]).query::<String>(&mut connection).ok());
-    wait_for("the memory to go", || (resident(&cluster, 1) < full / 2).then_some(()));
+    wait_for("the keys to be deleted", || command(&["FLUSHALL"]).query::<String>(&mut connection).ok());
+    wait_for("the memory to be released", || (resident(&cluster, 1) < full / 2).then_some(()));
 }
 
 /// No client reads or writes after the EXPIRE commands. The sweeper removes the keys a minute after they have expired.
@@ -137,11 +137,11 @@ fn memory_of_expired_keys_in_idle_cluster_is_released() {
     }
     let full = resident(&cluster, 1);
     assert!(full > 100_000_000, "{full} bytes");
-    let mut ends = redis::pipe();
+    let mut expire_all = redis::pipe();
     (0..KEYS).for_each(|key| {
-        ends.cmd("EXPIRE").arg(key).arg(1);
+        expire_all.cmd("EXPIRE").arg(key).arg(1);
     });
-    wait_for("the TTLs to be set", || ends.query::<Vec<usize>>(&mut connection).ok());
+    wait_for("the TTLs to be set", || expire_all.query::<Vec<usize>>(&mut connection).ok());
     sleep(Duration::from_secs(60));
-    wait_for("the memory to go", || (resident(&cluster, 1) < full / 2).then_some(()));
+    wait_for("the memory to be released", || (resident(&cluster, 1) < full / 2).then_some(()));
 }

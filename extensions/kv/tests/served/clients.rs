@@ -41,7 +41,7 @@ fn expired_key_never_reappears_on_any_member() {
         let mut present = |id: usize| -> bool {
             command(&["EXISTS", "k"]).query(&mut connections[id % 3]).expect("a healthy cluster")
         };
-        let last = (0..100_000).find(|id| !present(*id)).expect("a key ends some time");
+        let last = (0..100_000).find(|id| !present(*id)).expect("the key expires");
         assert!((last..last + 6).all(|id| !present(id)), "the key came back");
         sleep(Duration::from_millis(10));
     }
@@ -78,7 +78,7 @@ fn client_over_limit_gets_error() {
         admitted.push(wait_for("earlier connections to close", || cluster.connect(1).ok()));
     }
     let mut one_more = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
-        .expect("the member accepts it, to send the reason");
+        .expect("the member accepts the connection, to send the error");
     let mut output = String::new();
     one_more.read_to_string(&mut output).expect("the server closes the connection");
     assert_eq!(output, "-ERR max number of clients reached\r\n");

@@ -14,10 +14,10 @@ use crate::processes::{Cluster, TIMEOUT, wait_for};
 #[test]
 fn member_with_full_or_closed_output_keeps_serving() {
     let full = || Stdio::from(File::options().write(true).open("/dev/full").expect("/dev/full exists"));
-    let gone = || Stdio::from(pipe().expect("the system has pipes").1);
+    let closed_pipe = || Stdio::from(pipe().expect("the system has pipes").1);
     let mut cluster = Cluster::start();
     cluster.kill(3);
-    for [output, errors] in [[full(), full()], [gone(), gone()]] {
+    for [output, errors] in [[full(), full()], [closed_pipe(), closed_pipe()]] {
         // The member writes to both streams: its startup line, and a warning about this limit.
         let mut command = cluster.command(3);
         let mut process =
@@ -36,7 +36,7 @@ pub(crate) fn wait_for_log_line(
     meanwhile: impl FnOnce(),
 ) -> String {
     let mut process = Process::start(command.stdout(Stdio::null()).stderr(Stdio::piped()));
-    let errors = BufReader::new(process.0.stderr.take().expect("its errors are piped"));
+    let errors = BufReader::new(process.0.stderr.take().expect("stderr is piped"));
     let (sender, lines) = mpsc::channel();
     thread::spawn(move || errors.lines().map_while(Result::ok).for_each(|line| drop(sender.send(line))));
     wait_for("the member to serve", || cluster.query::<String>(1, &["PING"]).ok());
@@ -65,13 +65,14 @@ fn lowered_limit_is_logged_at_startup() {
 #[test]
 fn library_warnings_are_printed() {
     let cluster = Cluster::unstarted(&[]);
-    let call = || {
+    let connect_to_peer_port = || {
         // Not a valid handshake.
         let mut stream =
             TcpStream::connect(("127.0.0.1", cluster.peer_port(1))).expect("the peer port is open");
         stream.write_all(&[b'x'; 100]).expect("the I/O succeeds");
     };
-    let line = wait_for_log_line(&cluster, &mut cluster.command(1), "refused a connection", call);
+    let line =
+        wait_for_log_line(&cluster, &mut cluster.command(1), "refused a connection", connect_to_peer_port);
     assert!(line.starts_with("kv: node 1: refused a connection address=127.0.0.1:"), "{line}");
     let mut all = cluster.command(1);
     let line = wait_for_log_line(&cluster, all.env("RUST_LOG", "info"), " INFO ", || ());
@@ -93,7 +94,7 @@ fn stalled_client_is_disconnected_and_logged() {
     let flood = || {
         let stream = TcpStream::connect(("127.0.0.1", cluster.client_port(1)))
             .expect("the member accepts connections");
-        let mut flooding = stream.try_clone().expect("a socket has another handle");
+        let mut flooding = stream.try_clone().expect("the socket can be cloned");
         let word = "x".repeat(1 << 20);
         let request = format!("*2\r\n$4\r\nECHO\r\n${}\r\n{word}\r\n", word.len());
         // Ends when the server disconnects the client.

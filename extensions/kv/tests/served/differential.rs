@@ -18,7 +18,7 @@ use tests::process::Process;
 pub(crate) struct RedisServer {
     _process: Process,
     pub(crate) port: u16,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl RedisServer {
@@ -40,7 +40,7 @@ impl RedisServer {
             println!("skipped: no redis-server is installed to compare with");
             return None;
         };
-        let redis_server = Self { _process: Process(process), port, _folder: directory };
+        let redis_server = Self { _process: Process(process), port, _directory: directory };
         wait_for("redis-server", || TcpStream::connect(("127.0.0.1", port)).ok());
         Some(redis_server)
     }
@@ -52,8 +52,8 @@ pub(crate) struct RawConnection(TcpStream);
 impl RawConnection {
     pub(crate) fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
-        stream.set_nodelay(true).expect("no delay");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout can be set");
+        stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         Self(stream)
     }
 
@@ -129,13 +129,13 @@ fn listed_commands_reply_as_in_redis() {
         let bytes = encode(&words(line));
         // Rotates through the members, which must all reply alike.
         let ours = members[number % MEMBERS.len()].exchange(&bytes);
-        let theirs = redis.exchange(&bytes);
-        if let Some((ours, theirs)) = seconds_left(line, &ours).zip(seconds_left(line, &theirs)) {
+        let expected = redis.exchange(&bytes);
+        if let Some((ours, expected)) = seconds_left(line, &ours).zip(seconds_left(line, &expected)) {
             // A TTL is set in the section that reads it. The servers count from different moments of that section.
             let tolerance = (section_start.elapsed() + Duration::from_millis(500)).as_secs();
-            assert!(ours.abs_diff(theirs) <= tolerance, "{line}: {ours} s, but {theirs} s in Redis");
+            assert!(ours.abs_diff(expected) <= tolerance, "{line}: {ours} s, but {expected} s in Redis");
         } else {
-            assert_eq!(comparable(line, ours), comparable(line, theirs), "{line}");
+            assert_eq!(comparable(line, ours), comparable(line, expected), "{line}");
         }
     }
 }

@@ -67,13 +67,13 @@ fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
         return;
     }
     let _fourth = machines.start(3, 3);
-    wait_for("the fourth to be a standby", || machines.members(1)?.contains("learner").then_some(()));
+    wait_for("the fourth machine to be a standby", || machines.members(1)?.contains("learner").then_some(()));
 
     // The first machine restarts on another port. No member is given the new address.
     drop(first);
     let _first = machines.start(0, 4);
     let moved = format!("127.0.0.1:{}", machines.peers[4]);
-    wait_for("the others to follow", || machines.members(1)?.contains(&moved).then_some(()));
+    wait_for("the members to learn the new address", || machines.members(1)?.contains(&moved).then_some(()));
     write();
 
     drop(third);
@@ -81,7 +81,7 @@ fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
     wait_for("the metrics to show a suspected machine", || {
         get_at(machines.pages[1], "/metrics", "")?.contains("state=\"suspected\"} 1").then_some(())
     });
-    wait_for("the dead one to be replaced", || {
+    wait_for("the dead member to be replaced", || {
         write();
         let members = machines.members(1)?;
         (!members.contains(&dead) && !members.contains("learner")).then_some(())

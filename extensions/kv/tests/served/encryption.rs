@@ -45,7 +45,7 @@ fn redis_clients_connect_with_tls() {
             .spawn()
             .expect("the start succeeds");
         // A client that cannot connect does not read its input.
-        let _ = client.stdin.take().expect("its input is piped").write_all(text.as_bytes());
+        let _ = client.stdin.take().expect("stdin is piped").write_all(text.as_bytes());
         String::from_utf8(client.wait_with_output().expect("the process exits").stdout)
             .expect("the output is UTF-8")
     };
@@ -59,18 +59,21 @@ fn redis_clients_connect_with_tls() {
     };
     let output = status(&["--tls-ca", &directory.path("ca.pem")]);
     assert!(output.as_ref().is_ok_and(|output| output.contains("node 1 ")), "{output:?}");
-    assert!(status(&[]).is_err(), "without TLS nothing is answered there");
+    assert!(status(&[]).is_err(), "the TLS port rejects plaintext clients");
 
     fs::copy(directory.path("ca.pem"), directory.path("first-ca.pem")).expect("a file can be copied");
     let long = "x".repeat(3 << 20);
-    assert!(echo(&long, &directory.path("first-ca.pem")).trim_end() == long, "all of it comes back");
+    assert!(echo(&long, &directory.path("first-ca.pem")).trim_end() == long, "the whole text is echoed");
 
     let directory = directory.with_new_certificates();
     cluster.signal(1, "-HUP");
     wait_for("the new certificate", || {
         (echo("hello", &directory.path("ca.pem")).trim_end() == "hello").then_some(())
     });
-    assert!(!echo("hello", &directory.path("first-ca.pem")).contains("hello"), "the old one is still shown");
+    assert!(
+        !echo("hello", &directory.path("first-ca.pem")).contains("hello"),
+        "the old certificate is still presented"
+    );
 }
 
 #[test]

@@ -30,8 +30,8 @@ pub(crate) fn client(cluster: &Cluster, words: &[&str]) -> Result<String, String
 fn increment(mut client: Command, counter: &str, stop: &AtomicBool, acknowledged: &AtomicU64) -> u64 {
     client.args(["--deadline", "120"]);
     let mut process = client.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("kv starts");
-    let mut commands = process.stdin.take().expect("its input is piped");
-    let mut replies = BufReader::new(process.stdout.take().expect("its output is piped"));
+    let mut commands = process.stdin.take().expect("stdin is piped");
+    let mut replies = BufReader::new(process.stdout.take().expect("stdout is piped"));
     let mut increments = 0;
     while !stop.load(Ordering::Relaxed) {
         writeln!(commands, "INCR {counter}").expect("the client accepts a command");
@@ -102,7 +102,7 @@ fn counters_count_exactly_once_under_faults() {
         let clients: Vec<_> = (0..CLIENTS).map(count).collect();
         let wait_for_all_clients = || {
             let before = acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
-            wait_for("every client to be answered", || {
+            wait_for("every client to make progress", || {
                 let has_progressed =
                     |id: usize| acknowledged[id].load(Ordering::Relaxed) >= before[id] + COMMANDS_BETWEEN;
                 let is_over = clients.iter().any(ScopedJoinHandle::is_finished);
@@ -121,7 +121,7 @@ fn counters_count_exactly_once_under_faults() {
         }
         wait_for_all_clients();
         stop.store(true, Ordering::Relaxed);
-        clients.into_iter().map(|client| client.join().expect("every answer is the next number")).collect()
+        clients.into_iter().map(|client| client.join().expect("every reply is the next number")).collect()
     });
     println!("{increments:?} increments through {injected} faults, seed {seed}");
     for (id, increments) in increments.into_iter().enumerate() {
@@ -147,14 +147,14 @@ fn client_single_command_prints_reply_or_error() {
     sleep(Duration::from_millis(50));
     assert_eq!(query(&["GET", "short"]), Ok("(nil)".to_owned()));
 
-    let wrong = |words: &[&str]| query(words).expect_err("the input is rejected");
-    assert!(wrong(&["INCR", "greeting"]).contains("ERR value is not an integer"));
-    assert!(wrong(&["DANCE"]).contains("unknown command 'DANCE'"));
-    assert!(wrong(&["ADMIN", "MEMBERS"]).contains("use redis-cli, or `kv admin`"));
+    let error_of = |words: &[&str]| query(words).expect_err("the input is rejected");
+    assert!(error_of(&["INCR", "greeting"]).contains("ERR value is not an integer"));
+    assert!(error_of(&["DANCE"]).contains("unknown command 'DANCE'"));
+    assert!(error_of(&["ADMIN", "MEMBERS"]).contains("use redis-cli, or `kv admin`"));
     let other_cluster = ["--cluster", "other", "--deadline", "1", "GET", "n"];
     assert_refused(cluster.session_client().args(other_cluster), "belongs to the cluster kv");
-    let nobody = crate::processes::kv().args(["client", "GET", "n"]).output().expect("kv starts");
-    assert!(String::from_utf8_lossy(&nobody.stderr).contains("--servers"));
+    let without_servers = crate::processes::kv().args(["client", "GET", "n"]).output().expect("kv starts");
+    assert!(String::from_utf8_lossy(&without_servers.stderr).contains("--servers"));
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn client_stdin_executes_lines_and_transaction_in_order() {
         .spawn()
         .expect("kv starts");
     let script = "SET k \"a b\"\n\nAPPEND k !\nGET k\nMULTI\nINCR n\nGET k\nEXEC\nWATCH k\nGET n\n";
-    process.stdin.take().expect("its input is piped").write_all(script.as_bytes()).expect("the I/O succeeds");
+    process.stdin.take().expect("stdin is piped").write_all(script.as_bytes()).expect("the I/O succeeds");
     let exit = process.wait_with_output().expect("the process exits");
     let output = String::from_utf8_lossy(&exit.stdout).into_owned();
     let lines: Vec<&str> = output.lines().collect();

@@ -21,8 +21,14 @@ const KEYS_PER_WRITER: u64 = 200;
 /// Bound for a data directory, which holds at most a snapshot, the entries since the last 2 snapshots, and preallocated segments.
 const DIRECTORY_BYTES_MAX: u64 = 640 << 20;
 
-/// For each key of a writer, the last acknowledged value and the last attempted value.
-type WrittenKeys = HashMap<String, (u64, u64)>;
+/// The last acknowledged value and the last attempted value of a key. The stored value must lie between them.
+#[derive(Clone, Copy, Default)]
+struct KeyWrites {
+    acknowledged: u64,
+    attempted: u64,
+}
+
+type WrittenKeys = HashMap<String, KeyWrites>;
 
 #[test]
 fn random_kills_keep_acknowledged_writes_and_linearizability() {
@@ -34,7 +40,7 @@ fn random_kills_keep_acknowledged_writes_and_linearizability() {
     let ports = MEMBERS.map(|id| cluster.client_port(id));
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     let load = Load::on(ports.to_vec());
-    let known: Vec<WrittenKeys> = scope(|threads| {
+    let written_keys: Vec<WrittenKeys> = scope(|threads| {
         let (stop, written, load) = (&stop, &written, &load);
         let shared_key_clients: Vec<_> =
             (0..SHARED_KEY_CLIENTS).map(|id| threads.spawn(move || load.run(id))).collect();
@@ -51,9 +57,12 @@ fn random_kills_keep_acknowledged_writes_and_linearizability() {
     });
     cluster.assert_converged();
     let contents = cluster.contents(1);
-    for (key, (acknowledged, tried)) in known.into_iter().flatten() {
-        let held = contents.get(&key).map_or(0, |value| value.parse().expect("a number"));
-        assert!((acknowledged..=tried).contains(&held), "{key} is {held}, not {acknowledged} to {tried}");
+    for (key, KeyWrites { acknowledged, attempted }) in written_keys.into_iter().flatten() {
+        let stored = contents.get(&key).map_or(0, |value| value.parse().expect("a number"));
+        assert!(
+            (acknowledged..=attempted).contains(&stored),
+            "{key} is {stored}, not {acknowledged} to {attempted}"
+        );
     }
     println!("{} calls on the shared keys are linearizable", load.assert_linearizable());
     for id in MEMBERS {
@@ -75,24 +84,24 @@ fn kill_at_random(cluster: &mut Cluster, time: Duration, random: &mut Random, wr
             MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
         } else {
             cluster.kill(victim);
-            writes_again(written);
+            wait_for_writes(written);
             sleep(Duration::from_millis(random.below(4000)));
             cluster.start_member(victim);
         }
         kills += 1;
-        writes_again(written);
+        wait_for_writes(written);
     }
     kills
 }
 
-fn writes_again(written: &AtomicU64) {
+fn wait_for_writes(written: &AtomicU64) {
     let before = written.load(Ordering::Relaxed);
     wait_for("writes to continue", || (written.load(Ordering::Relaxed) >= before + 20).then_some(()));
 }
 
 /// Writes increasing numbers to the keys of writer `id` through any available member. Reads back every 16th write.
 fn write(id: u64, ports: [u16; 3], stop: &AtomicBool, written: &AtomicU64) -> WrittenKeys {
-    let mut known = WrittenKeys::new();
+    let mut written_keys = WrittenKeys::new();
     let mut random = Random::new(id);
     let mut connection = None;
     for number in 1.. {
@@ -105,36 +114,36 @@ fn write(id: u64, ports: [u16; 3], stop: &AtomicBool, written: &AtomicU64) -> Wr
             continue;
         };
         let key = format!("{id}-{}", random.below(KEYS_PER_WRITER));
-        let entry = known.entry(key.clone()).or_insert((0, 0));
-        entry.1 = number;
+        let entry = written_keys.entry(key.clone()).or_default();
+        entry.attempted = number;
         match command(&["SET", &key, &number.to_string()]).query::<String>(open) {
             Ok(_) => {
-                entry.0 = number;
+                entry.acknowledged = number;
                 written.fetch_add(1, Ordering::Relaxed);
             }
             Err(_) => connection = None,
         }
         if number % 16 == 0
             && let Some(open) = connection.as_mut()
-            && let Ok(held) = command(&["GET", &key]).query::<Option<u64>>(open)
+            && let Ok(stored) = command(&["GET", &key]).query::<Option<u64>>(open)
         {
-            let (acknowledged, tried) = known[&key];
-            let held = held.unwrap_or_default();
+            let KeyWrites { acknowledged, attempted } = written_keys[&key];
+            let stored = stored.unwrap_or_default();
             assert!(
-                (acknowledged..=tried).contains(&held),
-                "{key} reads {held}, not {acknowledged} to {tried}"
+                (acknowledged..=attempted).contains(&stored),
+                "{key} reads {stored}, not {acknowledged} to {attempted}"
             );
         }
     }
-    known
+    written_keys
 }
 
 /// Returns the total size of the files in `directory` and its subdirectories.
 fn bytes_in(directory: &Path) -> u64 {
     let entries = std::fs::read_dir(directory).expect("the directory exists");
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(it) if it.is_dir() => bytes_in(&entry.path()),
-        Ok(it) => it.len(),
+        Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path()),
+        Ok(metadata) => metadata.len(),
         Err(_) => 0,
     };
     entries.filter_map(Result::ok).map(size).sum()

@@ -47,8 +47,8 @@ impl Load {
         self.ports.lock().unwrap().push(port);
     }
 
-    pub(crate) fn remove_port(&self, gone: u16) {
-        self.ports.lock().unwrap().retain(|port| *port != gone);
+    pub(crate) fn remove_port(&self, removed: u16) {
+        self.ports.lock().unwrap().retain(|port| *port != removed);
     }
 
     pub(crate) fn stop(&self) {
@@ -85,11 +85,11 @@ impl Load {
             let (key, begun) = (number % KEYS, self.now());
             let name = format!("key-{key}");
             let call = if number % 3 == 0 {
-                let saw = command(&["GET", &name]).query::<Option<u64>>(open);
-                if saw.is_err() {
+                let observed = command(&["GET", &name]).query::<Option<u64>>(open);
+                if observed.is_err() {
                     connection = None;
                 }
-                saw.ok().map(|saw| Call::read(begun, self.now(), saw))
+                observed.ok().map(|observed| Call::read(begun, self.now(), observed))
             } else {
                 let value = self.values.fetch_add(1, Ordering::Relaxed);
                 let written = command(&["SET", &name, &value.to_string()]).query::<String>(open).is_ok();
@@ -122,7 +122,7 @@ impl Load {
     }
 }
 
-/// Connects to the Redis port `port`, with a timeout of 1 second.
+/// Connects to the Redis port `port`, with a connect timeout of 1 second and a read timeout of 10 seconds.
 pub(crate) fn connect(port: u16) -> Option<Connection> {
     let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).unwrap();
     let connection = client.get_connection_with_timeout(Duration::from_secs(1)).ok()?;

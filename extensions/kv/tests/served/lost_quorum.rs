@@ -37,28 +37,31 @@ fn recovery_from_one_disk_serves_and_grows_to_three_members() {
     for lost in [2, 3] {
         fs::remove_dir_all(cluster.data(lost)).unwrap();
     }
-    let left = cluster.data(1).with_file_name("left-of-1");
-    fs::rename(cluster.data(1), &left).unwrap();
+    let survivor = cluster.data(1).with_file_name("left-of-1");
+    fs::rename(cluster.data(1), &survivor).unwrap();
 
-    let shown = recover(&left, &[]).unwrap();
+    let shown = recover(&survivor, &[]).unwrap();
     assert!(shown.contains("is lost, and it is unknown") && shown.contains("Nothing was done."), "{shown}");
-    let copy = left.with_file_name("copy-of-1");
-    copy_directory(&left, &copy);
-    let of_copy = recover(&copy, &[]).unwrap();
-    assert!(of_copy.contains("copy-of-1 is a copy") && of_copy.contains("Nothing was done."), "{of_copy}");
+    let copy = survivor.with_file_name("copy-of-1");
+    copy_directory(&survivor, &copy);
+    let copy_output = recover(&copy, &[]).unwrap();
+    assert!(
+        copy_output.contains("copy-of-1 is a copy") && copy_output.contains("Nothing was done."),
+        "{copy_output}"
+    );
     let store = shown.trim_end().rsplit(' ').next().unwrap();
-    let one = cluster.data(1);
-    let into = |accepted: &str| {
+    let new_data = cluster.data(1);
+    let recover_accepting = |accepted: &str| {
         recover(
-            &left,
-            &["--new-cluster", "kv-2", "--into", one.to_str().unwrap(), "--accept-loss-of", accepted],
+            &survivor,
+            &["--new-cluster", "kv-2", "--into", new_data.to_str().unwrap(), "--accept-loss-of", accepted],
         )
     };
-    let refused = into("00").unwrap_err();
+    let refused = recover_accepting("00").unwrap_err();
     assert!(refused.contains("was not accepted for its disk"), "{refused}");
     cluster.add_options(&["--cluster", "kv-2"]);
     if selected::capabilities().membership_change {
-        into(store).unwrap();
+        recover_accepting(store).unwrap();
         cluster.start_member(1);
         assert_eq!(cluster.contents(1), contents);
         for id in [2, 3] {
@@ -69,14 +72,17 @@ fn recovery_from_one_disk_serves_and_grows_to_three_members() {
         for id in MEMBERS {
             let (data, id) = (cluster.data(id), id.to_string());
             let new = ["--new-cluster", "kv-2", "--into", data.to_str().unwrap(), "--accept-loss-of", store];
-            recover(&left, &[&new[..], &["--initial-member", &id, "--initial-members", "1,2,3"]].concat())
-                .unwrap();
+            recover(
+                &survivor,
+                &[&new[..], &["--initial-member", &id, "--initial-members", "1,2,3"]].concat(),
+            )
+            .unwrap();
         }
         MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
     }
     cluster.query::<String>(3, &["SET", "after", "all"]).unwrap();
     cluster.assert_converged();
-    let now = cluster.contents(2);
-    assert_eq!(now.len(), contents.len() + 1);
-    assert!(contents.iter().all(|(key, value)| now.get(key) == Some(value)), "{now:?}");
+    let recovered = cluster.contents(2);
+    assert_eq!(recovered.len(), contents.len() + 1);
+    assert!(contents.iter().all(|(key, value)| recovered.get(key) == Some(value)), "{recovered:?}");
 }

@@ -19,27 +19,27 @@ struct Network {
 
 /// Runs `ip` with the arguments in `words`. Returns whether it succeeded.
 fn ip(words: &str) -> bool {
-    let run = Command::new("ip").args(words.split(' ')).stderr(Stdio::null()).status();
-    run.is_ok_and(|status| status.success())
+    let outcome = Command::new("ip").args(words.split(' ')).stderr(Stdio::null()).status();
+    outcome.is_ok_and(|status| status.success())
 }
 
 impl Network {
     /// Creates the network. Prints the reason and returns `None` if the machine does not allow it.
     fn build() -> Option<Self> {
         let network = Self { number: std::process::id() % 10_000 };
-        let (number, at) = (network.number, network.subnet());
+        let (number, prefix) = (network.number, network.subnet());
         let mut built = ip(&format!("link add q{number}b type bridge"))
-            && ip(&format!("addr add {at}.254/24 dev q{number}b"))
+            && ip(&format!("addr add {prefix}.254/24 dev q{number}b"))
             && ip(&format!("link set q{number}b up"));
         for id in MEMBERS {
-            let (inside, end) = (format!("q{number}n{id}"), format!("q{number}e{id}"));
+            let (namespace, veth) = (format!("q{number}n{id}"), format!("q{number}e{id}"));
             built = built
-                && ip(&format!("netns add {inside}"))
-                && ip(&format!("link add {end} type veth peer name eth0 netns {inside}"))
-                && ip(&format!("link set {end} master q{number}b up"))
-                && ip(&format!("-n {inside} addr add {at}.{id}/24 dev eth0"))
-                && ip(&format!("-n {inside} link set eth0 up"))
-                && ip(&format!("-n {inside} link set lo up"));
+                && ip(&format!("netns add {namespace}"))
+                && ip(&format!("link add {veth} type veth peer name eth0 netns {namespace}"))
+                && ip(&format!("link set {veth} master q{number}b up"))
+                && ip(&format!("-n {namespace} addr add {prefix}.{id}/24 dev eth0"))
+                && ip(&format!("-n {namespace} link set eth0 up"))
+                && ip(&format!("-n {namespace} link set lo up"));
         }
         if !built {
             println!("skipped: this machine allows no network namespaces (root and `ip netns` are needed)");
@@ -63,14 +63,14 @@ impl Network {
     }
 
     fn start(&self, id: u64, directory: &TempDir) -> Process {
-        let (program, at) = (kv(), self.subnet());
+        let (program, prefix) = (kv(), self.subnet());
         let mut member = Command::new("ip");
         member.args(["netns", "exec", &format!("q{}n{id}", self.number)]).arg(program.get_program());
         member.args(["node", "--engine", selected::name().0, "--id", &id.to_string()]);
-        member.args(["--listen", &format!("{at}.{id}:6379")]);
+        member.args(["--listen", &format!("{prefix}.{id}:6379")]);
         member.args(["--peer-listen", "0.0.0.0:7000", "--data"]).arg(directory.path().join(id.to_string()));
         for peer in MEMBERS {
-            member.args(["--peer", &format!("{peer}={at}.{peer}:7000")]);
+            member.args(["--peer", &format!("{peer}={prefix}.{peer}:7000")]);
         }
         Process::start(member.stdout(Stdio::null()))
     }
@@ -93,7 +93,7 @@ impl Network {
     }
 
     fn set(&self, id: u64, value: &str) {
-        wait_for("a write to be answered", || self.query::<String>(id, &["SET", "k", value]).ok());
+        wait_for("a write to be acknowledged", || self.query::<String>(id, &["SET", "k", value]).ok());
     }
 }
 
@@ -126,7 +126,7 @@ fn leader_partitioned_is_replaced_and_catches_up() {
         let next = network.leader(&others);
         network.set(next, &format!("meanwhile {round}"));
         network.link_up(leader);
-        wait_for("the old leader to know what came meanwhile", || {
+        wait_for("the old leader to catch up", || {
             let value: RedisResult<String> = network.query(leader, &["GET", "k"]);
             value.ok().filter(|value| *value == format!("meanwhile {round}"))
         });

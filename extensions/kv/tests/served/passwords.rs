@@ -129,11 +129,12 @@ fn idle_unauthenticated_connections_are_evicted_for_clients() {
     let mut cluster = Cluster::unstarted(&["--requirepass", "sesame", "--connections-max", "5"]);
     cluster.start_member(1); // PING needs no quorum
     let address = format!("127.0.0.1:{}", cluster.client_port(1));
-    let silent = || [(); 5].map(|()| TcpStream::connect(&address).expect("the member accepts connections"));
-    let mut before = silent();
-    let mut client = connect(&format!(":sesame@{address}")).expect("the oldest gives way");
+    let open_idle_connections =
+        || [(); 5].map(|()| TcpStream::connect(&address).expect("the member accepts connections"));
+    let mut before = open_idle_connections();
+    let mut client = connect(&format!(":sesame@{address}")).expect("the oldest idle connection is evicted");
     assert_eq!(before[0].read(&mut [0]).expect("the connection is closed"), 0);
-    let _after = silent();
+    let _after = open_idle_connections();
     assert_eq!(
         command(&["PING"]).query(&mut client),
         Ok("PONG".to_owned()),

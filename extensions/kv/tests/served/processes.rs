@@ -85,7 +85,9 @@ impl Cluster {
         self.leader();
         // A member that has not finished bootstrapping when another member is killed would wait for that member.
         for id in MEMBERS {
-            wait_for("each to serve reads", || self.query::<Option<String>>(id, &["GET", "nothing"]).ok());
+            wait_for("each member to serve reads", || {
+                self.query::<Option<String>>(id, &["GET", "nothing"]).ok()
+            });
         }
         println!("engine {}", selected::name());
         self
@@ -140,8 +142,8 @@ impl Cluster {
         // Covers both equivalent forms of `--peer`: a list, and a repeated option.
         let peers = if id == 2 { vec![peers.join(",")] } else { peers };
         command.args(peers.iter().flat_map(|peer| ["--peer", peer]));
-        let (own, sessions) = (id.to_string(), at(self.session_ports[id as usize - 1]));
-        let option = |option: &String| option.replace("{id}", &own).replace("{sessions}", &sessions);
+        let (id_text, sessions) = (id.to_string(), at(self.session_ports[id as usize - 1]));
+        let option = |option: &String| option.replace("{id}", &id_text).replace("{sessions}", &sessions);
         command.args(self.options.iter().map(option));
         command
     }
@@ -215,7 +217,7 @@ impl Cluster {
     /// Kills all members, as nearly simultaneously as possible.
     pub(crate) fn kill_all(&mut self) {
         for process in self.members.values_mut() {
-            process.0.kill().expect("a process of ours can be killed");
+            process.0.kill().expect("a child process can be killed");
         }
         self.members.clear();
     }
@@ -258,8 +260,8 @@ impl Cluster {
 
     /// Waits for a leader among the running members, and returns its ID. With a leaderless engine, returns any member.
     pub(crate) fn leader(&self) -> u64 {
-        let decides = if selected::capabilities().leader { "leader" } else { "peer" };
-        let leads = || self.members.keys().copied().find(|id| self.info(*id, "quorate_role") == decides);
+        let wanted_role = if selected::capabilities().leader { "leader" } else { "peer" };
+        let leads = || self.members.keys().copied().find(|id| self.info(*id, "quorate_role") == wanted_role);
         let leader = wait_for("a leader", leads);
         assert_eq!(self.info(leader, "engine"), selected::name().0);
         leader
@@ -270,29 +272,29 @@ impl Cluster {
     /// With a leaderless engine, a read may complete a write whose proposer has died. So the contents are compared only if the applied index
     /// was the same before and after the reads.
     pub(crate) fn assert_converged(&self) {
-        let contents = wait_for("all members to have applied the same", || {
-            let position = self.common_position()?;
+        let contents = wait_for("all members to have the same applied index", || {
+            let position = self.common_applied_index()?;
             let contents = MEMBERS.map(|id| self.contents(id));
-            (self.common_position()? == position).then_some(contents)
+            (self.common_applied_index()? == position).then_some(contents)
         });
         assert_eq!(contents[0], contents[1]);
         assert_eq!(contents[1], contents[2]);
     }
 
     /// Returns the applied index, if it is the same on all members.
-    fn common_position(&self) -> Option<String> {
+    fn common_applied_index(&self) -> Option<String> {
         let [first, second, third] = MEMBERS.map(|id| self.info(id, "applied_index"));
         (first == second && second == third).then_some(first)
     }
 
     /// Reads all keys and values through a member.
     pub(crate) fn contents(&self, id: u64) -> HashMap<String, String> {
-        let keys: Vec<String> = self.query(id, &["KEYS", "*"]).expect("KEYS is answered");
+        let keys: Vec<String> = self.query(id, &["KEYS", "*"]).expect("KEYS succeeds");
         let mut words = vec!["MGET"];
         words.extend(keys.iter().map(String::as_str));
         let values: Vec<String> = match keys.as_slice() {
             [] => Vec::new(),
-            _ => self.query(id, &words).expect("MGET is answered"),
+            _ => self.query(id, &words).expect("MGET succeeds"),
         };
         keys.into_iter().zip(values).collect()
     }
@@ -318,14 +320,14 @@ pub(crate) fn command(words: &[&str]) -> redis::Cmd {
 pub(crate) fn run_to_end(command: &mut Command) -> Output {
     let mut process = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("kv starts");
     let deadline = Instant::now() + TIMEOUT;
-    while process.try_wait().expect("a process of ours can be waited for").is_none() {
+    while process.try_wait().expect("a child process can be waited for").is_none() {
         if Instant::now() > deadline {
-            process.kill().expect("a process of ours can be killed");
+            process.kill().expect("a child process can be killed");
             panic!("the command did not exit: {:?}", process.wait_with_output());
         }
         sleep(Duration::from_millis(10));
     }
-    process.wait_with_output().expect("its output can be read")
+    process.wait_with_output().expect("the output can be read")
 }
 
 /// Runs a command to completion. Returns its standard output on success, and its standard error on failure.
@@ -349,9 +351,9 @@ pub(crate) fn assert_refused(client: &mut Command, cause: &str) {
 /// Starts a program, and waits for the first line of its output.
 pub(crate) fn first_line_of(command: &mut Command) -> (Process, String) {
     let mut process = Process::start(command.stdout(Stdio::piped()));
-    let mut output = BufReader::new(process.0.stdout.take().expect("its output is piped"));
+    let mut output = BufReader::new(process.0.stdout.take().expect("stdout is piped"));
     let mut line = String::new();
-    output.read_line(&mut line).expect("its output can be read");
+    output.read_line(&mut line).expect("the output can be read");
     (process, line)
 }
 
@@ -369,7 +371,7 @@ pub(crate) fn wait_for<A>(what: &str, mut attempt: impl FnMut() -> Option<A>) ->
 
 /// Kills a process, and returns its standard error.
 pub(crate) fn kill_and_read_stderr(mut process: Process) -> String {
-    let errors = process.0.stderr.take().expect("its errors are piped");
+    let errors = process.0.stderr.take().expect("stderr is piped");
     drop(process);
-    io::read_to_string(errors).expect("its errors can be read")
+    io::read_to_string(errors).expect("stderr can be read")
 }

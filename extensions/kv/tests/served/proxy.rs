@@ -20,7 +20,7 @@ impl Proxies {
     pub(crate) fn new(peer_port: impl Fn(u64) -> u16) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let wire = |from: u64, to: u64| {
-            let _within = runtime.enter();
+            let _runtime_guard = runtime.enter();
             ((from, to), Wire::to(([127, 0, 0, 1], peer_port(to)).into()))
         };
         let between = MEMBERS.iter().flat_map(|from| MEMBERS.map(|to| wire(*from, to))).collect();
@@ -33,10 +33,10 @@ impl Proxies {
 
     /// Delays all traffic from and to member `id`, and blocks for `time`. As on a real network, the delayed data arrives afterwards.
     pub(crate) fn partition(&self, id: u64, time: Duration) {
-        let its_own = self.between.iter().filter(|((from, to), _)| *from == id || *to == id);
-        let its_own: Vec<_> = its_own.map(|(_, wire)| wire).collect();
-        its_own.iter().for_each(|wire| wire.set(Fault::Delay(time)));
+        let affected = self.between.iter().filter(|((from, to), _)| *from == id || *to == id);
+        let affected: Vec<_> = affected.map(|(_, wire)| wire).collect();
+        affected.iter().for_each(|wire| wire.set(Fault::Delay(time)));
         sleep(time);
-        its_own.iter().for_each(|wire| wire.set(Fault::None));
+        affected.iter().for_each(|wire| wire.set(Fault::None));
     }
 }

@@ -68,7 +68,7 @@ fn bootstrap_incomplete_errors_name_missing_member() {
     let status = cluster.admin(1, &["status"]).expect("STATUS needs no leader");
     assert!(names_member(&status), "{status}");
     cluster.start_member(3);
-    let served = wait_for("the three to serve", || cluster.query::<String>(1, &["SET", "k", "v"]).ok());
+    let served = wait_for("the 3 members to serve", || cluster.query::<String>(1, &["SET", "k", "v"]).ok());
     assert_eq!(served, "OK");
 }
 
@@ -88,11 +88,11 @@ fn peers_differing_from_log_warn_and_log_wins() {
     let mut cluster = Cluster::start();
     cluster.set(3, "k", "v");
     cluster.kill(3);
-    let [nobody] = free_ports();
+    let [unused_port] = free_ports();
     let mut command = cluster.command(3);
-    command.args(["--peer", &format!("4=127.0.0.1:{nobody}")]);
+    command.args(["--peer", &format!("4=127.0.0.1:{unused_port}")]);
     let process = cluster.start_piped(3, &mut command);
-    assert_eq!(cluster.query(3, &["GET", "k"]), Ok("v".to_owned()), "it serves reads as before");
+    assert_eq!(cluster.query(3, &["GET", "k"]), Ok("v".to_owned()), "the member still serves reads");
     let output = kill_and_read_stderr(process);
     assert!(
         output.contains(

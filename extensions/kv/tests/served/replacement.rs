@@ -39,7 +39,7 @@ fn replacing_all_members_under_load_is_linearizable() {
     });
     load.assert_linearizable();
     let (pause, count) = (load.longest_pause(), load.acknowledged());
-    println!("{count} writes answered, none later than {} ms after the one before", pause.as_millis());
+    println!("{count} writes acknowledged, at most {} ms apart", pause.as_millis());
     assert!(pause < 2 * ELECTION_TIMEOUT, "writes stalled for {pause:?}, two election timeouts and more");
     let members = cluster.admin(5, &["members"]).unwrap();
     let listed: Vec<&str> = members.lines().filter_map(|line| line.split(':').next()).collect();
@@ -49,10 +49,10 @@ fn replacing_all_members_under_load_is_linearizable() {
 
 /// Adds `new` as a voter, and then removes and stops `old`.
 fn replace(cluster: &mut Cluster, load: &Load, old: u64, new: u64) {
-    let stays = new - 1;
+    let remaining_member = new - 1;
     let begun = Instant::now();
     cluster.start_joining(new, &(old..new).collect::<Vec<_>>());
-    cluster.add_voter(stays, new);
+    cluster.add_voter(remaining_member, new);
     load.add_port(cluster.client_port(new));
     load.wait_for_progress();
     load.remove_port(cluster.client_port(old));
@@ -66,8 +66,8 @@ fn replace(cluster: &mut Cluster, load: &Load, old: u64, new: u64) {
 fn wiped_member_is_refused_until_added_again() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
-    let (wiped, stays) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    cluster.query::<String>(stays, &["SET", "k", "v"]).unwrap();
+    let (wiped, remaining_member) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.query::<String>(remaining_member, &["SET", "k", "v"]).unwrap();
     cluster.kill(wiped);
     std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
     cluster.start_member(wiped);
@@ -76,12 +76,12 @@ fn wiped_member_is_refused_until_added_again() {
         cluster.admin(wiped, &["status"]).ok().filter(|status| status.contains(&output))
     });
     if !can_change_members("wiped_member_is_refused_until_added_again, its return") {
-        let refused = cluster.admin(stays, &["remove", &wiped.to_string()]).unwrap_err();
+        let refused = cluster.admin(remaining_member, &["remove", &wiped.to_string()]).unwrap_err();
         assert!(refused.contains("does not support a change of membership"), "{refused}");
         return;
     }
-    cluster.admin(stays, &["remove", &wiped.to_string()]).unwrap();
-    cluster.add_voter(stays, wiped);
+    cluster.admin(remaining_member, &["remove", &wiped.to_string()]).unwrap();
+    cluster.add_voter(remaining_member, wiped);
     let status = wait_for("the member to be readmitted", || {
         cluster.admin(wiped, &["status"]).ok().filter(|status| !status.contains("refused:"))
     });
@@ -107,14 +107,14 @@ fn member_with_damaged_log_rejoins_automatically() {
         let line = members.lines().find(|line| line.starts_with(&format!("node {damaged}: voter")))?;
         line.split_once("disk ").filter(|_| !change).map(|(_, disk)| disk.to_owned())
     };
-    let before = wait_for("the disks to be known", || disk(&cluster));
+    let before = wait_for("the store IDs to be known", || disk(&cluster));
     cluster.terminate(damaged);
     flip_a_bit_of(value, &cluster.data(damaged));
     cluster.start_member(damaged);
     wait_for("the member to vote with a new store ID", || disk(&cluster).filter(|disk| *disk != before));
     // With the third member down, a write needs the vote and the disk of the recovered member.
     cluster.kill(other);
-    wait_for("the two to decide", || cluster.query::<String>(leader, &["SET", "l", "w"]).ok());
+    wait_for("the 2 running members to commit", || cluster.query::<String>(leader, &["SET", "l", "w"]).ok());
     assert_eq!(
         cluster.query::<(String, String)>(damaged, &["MGET", "k", "l"]).unwrap(),
         (value.into(), "w".into())
@@ -140,17 +140,17 @@ fn moved_member_is_reached_after_admin_address() {
         return;
     }
     let mut cluster = Cluster::start();
-    let stays = cluster.leader();
-    let moves = stays % 3 + 1;
-    cluster.terminate(moves);
-    cluster.query::<String>(stays, &["SET", "k", "v"]).unwrap();
-    cluster.relocate(moves);
-    cluster.start_member(moves);
-    let address = format!("127.0.0.1:{}", cluster.peer_port(moves));
-    cluster.admin(stays, &["address", &moves.to_string(), &address]).unwrap();
-    let seen = || cluster.query::<String>(moves, &["GET", "k"]).ok();
+    let remaining_member = cluster.leader();
+    let moved_member = remaining_member % 3 + 1;
+    cluster.terminate(moved_member);
+    cluster.query::<String>(remaining_member, &["SET", "k", "v"]).unwrap();
+    cluster.relocate(moved_member);
+    cluster.start_member(moved_member);
+    let address = format!("127.0.0.1:{}", cluster.peer_port(moved_member));
+    cluster.admin(remaining_member, &["address", &moved_member.to_string(), &address]).unwrap();
+    let seen = || cluster.query::<String>(moved_member, &["GET", "k"]).ok();
     assert_eq!(wait_for("the peers to connect to the new address", seen), "v");
-    let members = cluster.admin(moves, &["members"]).unwrap();
+    let members = cluster.admin(moved_member, &["members"]).unwrap();
     assert!(members.lines().any(|line| line.ends_with(&address) || line.contains(&format!("at {address},"))));
 }
 
@@ -161,20 +161,20 @@ fn remove_voter_needed_for_quorum_requires_force() {
     }
     let mut cluster = Cluster::start_with(&["--election-timeout-ms", "1000"]);
     let leader = cluster.leader();
-    let (silent, needed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    cluster.kill(silent);
+    let (killed, needed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.kill(killed);
     let id = needed.to_string();
     let refused = cluster.admin(leader, &["remove", &id]).unwrap_err();
-    let named = format!("ADMIN REMOVE {id} FORCE, or kv admin remove {id} --force");
+    let remedy = format!("ADMIN REMOVE {id} FORCE, or kv admin remove {id} --force");
     assert!(
-        refused.contains(&format!("node {silent} does not answer")) && refused.contains(&named),
+        refused.contains(&format!("node {killed} does not answer")) && refused.contains(&remedy),
         "{refused}"
     );
     let listed = cluster.admin(leader, &["members"]).unwrap();
     assert!(listed.contains(&format!("node {id}: voter")), "{listed}");
     let mut forced = cluster.admin_client(leader).args(["remove", &id, "--force"]).spawn().unwrap();
     // Nothing commits until the killed member is back.
-    cluster.start_member(silent);
+    cluster.start_member(killed);
     forced.wait().unwrap();
     wait_for("the member to be gone", || {
         cluster.admin(leader, &["members"]).ok().filter(|members| !members.contains(&format!("node {id}:")))
@@ -197,7 +197,7 @@ fn admin_snapshot_snapshots_only_contacted_member() {
     let output = cluster.admin(1, &["snapshot"]).unwrap();
     let upto = output.strip_prefix("the snapshot holds everything up to entry ").expect(&output);
     assert!(upto.starts_with(&newest(1).unwrap().to_string()), "{output}");
-    assert_eq!(newest(2), Some(first), "only the member that is asked takes one");
+    assert_eq!(newest(2), Some(first), "only the contacted member takes a snapshot");
 }
 
 #[test]
@@ -205,16 +205,16 @@ fn admin_invalid_request_error_names_remedy() {
     let cluster = Cluster::start();
     let refused = |words: &[&str]| cluster.admin(1, words).unwrap_err();
     assert!(refused(&["add", "4", "nowhere"]).contains("such as 10.0.0.4:7000"));
-    let nobody =
+    let unreachable =
         crate::processes::kv().args(["admin", "--endpoint", "127.0.0.1:1", "members"]).output().unwrap();
-    let output = String::from_utf8_lossy(&nobody.stderr).into_owned();
+    let output = String::from_utf8_lossy(&unreachable.stderr).into_owned();
     assert!(output.contains("name with --endpoint where a member that runs serves its clients"), "{output}");
     let usage = cluster.query::<String>(1, &["ADMIN", "NONSENSE"]).unwrap_err().to_string();
     assert!(usage.contains("ADMIN MEMBERS, STATUS, ADD id host:port"), "{usage}");
-    let inside = cluster.query::<String>(1, &["ADMIN", "MEMBERS"]).unwrap();
-    assert_eq!(inside.lines().count(), 3, "{inside}");
+    let members_reply = cluster.query::<String>(1, &["ADMIN", "MEMBERS"]).unwrap();
+    assert_eq!(members_reply.lines().count(), 3, "{members_reply}");
     let leaders = usize::from(selected::capabilities().leader);
-    assert_eq!(inside.matches(", leads").count(), leaders, "{inside}");
+    assert_eq!(members_reply.matches(", leads").count(), leaders, "{members_reply}");
     if can_change_members("admin_invalid_request_error_names_remedy, of members") {
         assert!(refused(&["promote", "9"]).contains("node 9 is no member; add it first"));
         let leader = cluster.leader();

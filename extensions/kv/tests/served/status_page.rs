@@ -46,25 +46,29 @@ fn status_page_with_killed_members_reports_them() {
             get(&cluster, id, "/status.json").filter(|it| it.contains("\"state\":\"healthy\""))
         });
     }
-    let asked = cluster.leader();
-    let gone = MEMBERS.into_iter().find(|id| *id != asked).expect("the cluster has 3 members");
-    cluster.kill(gone);
-    let is_missed = |status: &String| {
-        let has_remedy = !selected::capabilities().leader || status.contains(&format!(" remove {gone}\""));
+    let observer = cluster.leader();
+    let killed = MEMBERS.into_iter().find(|id| *id != observer).expect("the cluster has 3 members");
+    cluster.kill(killed);
+    let reports_killed_member = |status: &String| {
+        let has_remedy = !selected::capabilities().leader || status.contains(&format!(" remove {killed}\""));
         status.contains("\"state\":\"degraded\"")
             && status.contains("\"connection\":\"closed\"")
             && has_remedy
     };
     wait_for("the page to name the missing member", || {
-        get(&cluster, asked, "/status.json").filter(is_missed)
+        get(&cluster, observer, "/status.json").filter(reports_killed_member)
     });
 
-    let last = MEMBERS.into_iter().find(|id| ![asked, gone].contains(id)).expect("the cluster has 3 members");
+    let last =
+        MEMBERS.into_iter().find(|id| ![observer, killed].contains(id)).expect("the cluster has 3 members");
     cluster.kill(last);
     let reason = if selected::capabilities().leader { "majority" } else { "" };
     let is_unready = |reply: &String| reply.contains(" 503 ") && reply.contains(reason);
-    wait_for("a member alone to be unready", || get(&cluster, asked, "/ready").filter(is_unready));
-    assert!(get(&cluster, asked, "/health").expect("a response arrives").contains(" 200 "), "it runs");
+    wait_for("a member alone to be unready", || get(&cluster, observer, "/ready").filter(is_unready));
+    assert!(
+        get(&cluster, observer, "/health").expect("a response arrives").contains(" 200 "),
+        "the member stays healthy"
+    );
 }
 
 #[test]

@@ -41,19 +41,19 @@ fn paused_member_keeps_peer_memory_bounded() {
     let stopped = leader % 3 + 1;
     write(&cluster, leader, WARM_UP);
     let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != stopped).collect();
-    let held = |id: &u64| resident_kib(&cluster, *id).expect("/proc is readable");
-    let before: Vec<u64> = others.iter().map(held).collect();
+    let resident = |id: &u64| resident_kib(&cluster, *id).expect("/proc is readable");
+    let before: Vec<u64> = others.iter().map(resident).collect();
     cluster.signal(stopped, "-STOP");
-    let mut most = before.clone();
+    let mut peak = before.clone();
     for _ in 0..10 {
         write(&cluster, leader, WRITES / 10);
-        for (most, id) in most.iter_mut().zip(&others) {
-            *most = held(id).max(*most);
+        for (peak, id) in peak.iter_mut().zip(&others) {
+            *peak = resident(id).max(*peak);
         }
     }
-    for ((id, before), most) in others.iter().zip(&before).zip(&most) {
-        println!("member {id}: {} MiB before, {} MiB at most while it was stopped", before >> 10, most >> 10);
-        assert!(most.saturating_sub(*before) < GROWTH_KIB_MAX, "member {id} grows without a bound");
+    for ((id, before), peak) in others.iter().zip(&before).zip(&peak) {
+        println!("member {id}: {} MiB before, {} MiB at most while it was stopped", before >> 10, peak >> 10);
+        assert!(peak.saturating_sub(*before) < GROWTH_KIB_MAX, "member {id} grows without a bound");
     }
     cluster.signal(stopped, "-CONT");
     cluster.assert_converged();

@@ -29,12 +29,12 @@ impl ThreeNodes {
             .arg(data)
             .args(["--port", &first_port.to_string()]);
         let mut process = Process::start(starting.stdout(Stdio::piped()));
-        let output = BufReader::new(process.0.stdout.take().expect("its output is piped")).lines();
+        let output = BufReader::new(process.0.stdout.take().expect("stdout is piped")).lines();
         Self { process, output, first_port }
     }
 
     fn next_line(&mut self) -> String {
-        self.output.next().expect("the process prints another line").expect("its output can be read")
+        self.output.next().expect("the process prints another line").expect("stdout can be read")
     }
 
     /// Reads and checks the lines that the process prints at startup. The nodes serve clients afterwards.
@@ -44,7 +44,8 @@ impl ThreeNodes {
             assert_eq!(self.next_line(), format!("node {id} serves on 127.0.0.1:{port}"));
         }
         let output = self.next_line();
-        let (leads, advice) = output.split_once("; ").expect("the leader, and what to do");
+        let (leads, advice) =
+            output.split_once("; ").expect("the line has the leader and a suggested command");
         let is_led = leads.starts_with("node ") && leads.ends_with(" leads");
         assert!(
             if selected::capabilities().leader { is_led } else { leads == "the engine has no leader" },
@@ -55,12 +56,12 @@ impl ThreeNodes {
     }
 
     fn connect(&self, node: u16) -> Connection {
-        connect(&format!("127.0.0.1:{}", self.first_port + node - 1)).expect("all three serve")
+        connect(&format!("127.0.0.1:{}", self.first_port + node - 1)).expect("all 3 nodes serve")
     }
 
     /// Stops the process with SIGINT, and asserts that it exits successfully.
     fn interrupt(self) {
-        assert!(self.process.end_by("-INT"), "it does not stop cleanly");
+        assert!(self.process.end_by("-INT"), "the process does not stop cleanly");
     }
 }
 

@@ -142,14 +142,14 @@ fn transactions_and_scan_reply_as_in_redis() {
     let mut redis = [(); 2].map(|()| RawConnection::connect(redis_server.port));
     let mut ours = [1, 2].map(|id| RawConnection::connect(cluster.client_port(id)));
     for (number, line) in SCRIPT.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
-        let (by, line) = line.split_once(' ').expect("a connection and its command");
-        if by == "0" {
+        let (connection_number, line) = line.split_once(' ').expect("a connection and its command");
+        if connection_number == "0" {
             sleep(Duration::from_millis(line.parse().expect("milliseconds")));
             continue;
         }
-        let by = usize::from(by == "2");
+        let connection_number = usize::from(connection_number == "2");
         let bytes = encode(&words(line));
-        let (ours, redis) = (ours[by].query(&bytes), redis[by].query(&bytes));
+        let (ours, redis) = (ours[connection_number].query(&bytes), redis[connection_number].query(&bytes));
         assert_eq!(ours, redis, "line {number}: {line}");
     }
     // In a pipeline, the commands behind WATCH must wait for it.
@@ -216,6 +216,6 @@ fn scan_across_members_returns_every_key_once() {
             break;
         }
     }
-    assert_eq!(seen.len(), names.len(), "each once");
+    assert_eq!(seen.len(), names.len(), "each key is returned once");
     assert_eq!(seen.into_iter().collect::<BTreeSet<_>>(), names);
 }

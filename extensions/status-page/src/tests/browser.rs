@@ -22,18 +22,18 @@ use crate::{PagePassword, StatusPageConfig};
 
 /// Returns the text between the first `from` and the next `to`.
 fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
-    text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).expect("both are there").0
+    text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).expect("the text has both delimiters").0
 }
 
 #[test]
 fn csp_hashes_match_inline_style_and_script() {
     for kind in ["style", "script"] {
-        let held = between(PAGE, &format!("<{kind}>"), &format!("</{kind}>"));
-        let named = between(PAGE_POLICY, &format!("{kind}-src 'sha256-"), "'");
-        let hash = STANDARD.encode(Sha256::digest(held));
-        assert_eq!(named, hash, "<{kind}> has changed; update its hash in PAGE_POLICY");
+        let content = between(PAGE, &format!("<{kind}>"), &format!("</{kind}>"));
+        let policy_hash = between(PAGE_POLICY, &format!("{kind}-src 'sha256-"), "'");
+        let hash = STANDARD.encode(Sha256::digest(content));
+        assert_eq!(policy_hash, hash, "<{kind}> has changed; update its hash in PAGE_POLICY");
     }
-    let loads = [
+    let forbidden = [
         "src=",
         "@import",
         "url(",
@@ -44,9 +44,9 @@ fn csp_hashes_match_inline_style_and_script() {
         " onclick=",
     ];
     assert_eq!(
-        loads.iter().find(|word| PAGE.contains(**word)),
+        forbidden.iter().find(|word| PAGE.contains(**word)),
         None,
-        "it loads nothing, and parses no markup"
+        "the page loads no resource, and parses no markup"
     );
 }
 
@@ -149,7 +149,7 @@ fn page_escapes_markup_and_links_are_keyboard_accessible() {
     assert!(texts.is_some_and(|texts| texts >= 5), "{texts:?}");
     assert_eq!(browser.value("document.querySelectorAll('img, b').length"), 0);
     assert_eq!(browser.value("window.broken ?? 'no'"), "no");
-    assert_eq!(browser.value(FITS), true, "long texts break");
+    assert_eq!(browser.value(FITS), true, "long texts wrap");
 
     let links = browser.value("document.querySelectorAll('a').length").as_u64().unwrap();
     let mut reached = Vec::new();
@@ -164,7 +164,7 @@ fn page_escapes_markup_and_links_are_keyboard_accessible() {
     browser.value("document.querySelector('tbody a').focus()");
     node.status.lock().unwrap().last = Index(200_001);
     browser.wait_for("document.getElementById('last').textContent === '200,001'");
-    assert_eq!(browser.value("document.activeElement.textContent"), "Node 3", "an update takes no focus");
+    assert_eq!(browser.value("document.activeElement.textContent"), "Node 3", "an update keeps the focus");
 
     drop(page);
     browser.wait_for("!document.getElementById('lost').hidden");

@@ -68,7 +68,7 @@ fn request_with_wrong_host_or_method_is_rejected() {
     assert_eq!(code(&from("GET / HTTP/1.1\r\nHost: localhost\r\nHost: evil.example")), "421");
     assert_eq!(code(&from("GET http://evil.example/ HTTP/1.1\r\nHost: localhost")), "421");
     assert_eq!(code(&from("GET / HTTP/1.1")), "421", "browsers always name a host");
-    assert_eq!(code(&from("GET /health HTTP/1.0")), "200", "load balancers may not");
+    assert_eq!(code(&from("GET /health HTTP/1.0")), "200", "load balancers may omit the host");
 
     for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
         let response =
@@ -121,29 +121,35 @@ fn unprotected_page_and_wrong_passwords_are_logged() {
     // The page's tasks must run on this thread, whose log is captured.
     let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let logged = |words: &str| fs::read_to_string(file.path()).unwrap().matches(words).count();
-    let needs_none = "needs no password";
+    let open_page_warning = "needs no password";
     drop(open(&runtime, any_port(), StatusPageConfig::default(), fake_node(leader())));
-    assert_eq!(logged(needs_none), 0, "only this machine reaches it");
+    assert_eq!(logged(open_page_warning), 0, "a loopback page causes no warning");
     drop(open(&runtime, ([0, 0, 0, 0], 0).into(), StatusPageConfig::default(), fake_node(leader())));
-    assert_eq!(logged(needs_none), 1);
+    assert_eq!(logged(open_page_warning), 1);
 
     let config = StatusPageConfig::default().password(Some(PagePassword::new("sesame")));
     let page = open(&runtime, ([0, 0, 0, 0], 0).into(), config, fake_node(leader()));
     let port = page.local_addr().port();
     for header in ["", "Authorization: Bearer guess\r\n", "Authorization: Bearer guess\r\n"] {
         let request = format!("GET / HTTP/1.1\r\nHost: localhost\r\n{header}\r\n");
-        let asked = runtime.spawn_blocking(move || send(([127, 0, 0, 1], port).into(), &request));
-        assert_eq!(code(&runtime.block_on(asked).unwrap()), "401");
+        let response_task = runtime.spawn_blocking(move || send(([127, 0, 0, 1], port).into(), &request));
+        assert_eq!(code(&runtime.block_on(response_task).unwrap()), "401");
     }
-    assert_eq!([needs_none, "gave a wrong password; such attempts since the start: 1"].map(logged), [1; 2]);
-    assert_eq!(logged("gave a wrong password"), 1, "one a minute");
+    assert_eq!(
+        [open_page_warning, "gave a wrong password; such attempts since the start: 1"].map(logged),
+        [1; 2]
+    );
+    assert_eq!(logged("gave a wrong password"), 1, "at most 1 line per minute");
 }
 
 #[test]
 fn slow_idle_or_oversized_request_is_disconnected() {
     let runtime = Runtime::new().unwrap();
-    let quick = Duration::from_millis(300);
-    let config = StatusPageConfig::default().connections_max(1).connection_max(quick).ready_max(quick / 2);
+    let short_timeout = Duration::from_millis(300);
+    let config = StatusPageConfig::default()
+        .connections_max(1)
+        .connection_max(short_timeout)
+        .ready_max(short_timeout / 2);
     let page = open(&runtime, any_port(), config, fake_node(leader()));
     let begun = Instant::now();
     assert_eq!(send(page.local_addr(), "GET / HT"), "", "half a request");
@@ -176,10 +182,11 @@ fn tls_page_ignores_plaintext_requests() {
 #[test]
 fn metrics_merge_status_gauges_and_exporter_output() {
     let runtime = Runtime::new().unwrap();
-    let own = "# TYPE quorate_term gauge\nquorate_term{node=\"1\"} 9\n# TYPE jobs counter\njobs 3";
-    let config = StatusPageConfig::default().metrics(Some(MetricsText::new(|| own.to_owned())));
+    let exporter_output =
+        "# TYPE quorate_term gauge\nquorate_term{node=\"1\"} 9\n# TYPE jobs counter\njobs 3";
+    let config = StatusPageConfig::default().metrics(Some(MetricsText::new(|| exporter_output.to_owned())));
     for (config, terms) in [(StatusPageConfig::default(), "} 7\n"), (config, "} 9\n")] {
-        let has_own = config.metrics.is_some();
+        let has_exporter = config.metrics.is_some();
         let page = open(&runtime, any_port(), config, fake_node(leader()));
         let response = get(page.local_addr(), "/metrics");
         assert_eq!(response.matches("\nquorate_term{").count(), 1, "a series occurs once: {response}");
@@ -189,7 +196,7 @@ fn metrics_merge_status_gauges_and_exporter_output() {
             response
                 .contains("\nquorate_peer_matched_index{cluster=\"orders\",node=\"1\",peer=\"2\"} 184220\n")
         );
-        assert_eq!(response.contains("\njobs 3\n"), has_own);
+        assert_eq!(response.contains("\njobs 3\n"), has_exporter);
     }
 }
 

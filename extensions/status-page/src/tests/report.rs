@@ -69,7 +69,10 @@ fn unavailable_node_reports_reason_once() {
     assert_eq!((&report["state"], &report["failures_tolerated"]), (&json!("unavailable"), &Value::Null));
     let problems = report["problems"].as_array().unwrap();
     assert!(problems[0]["text"].as_str().unwrap().starts_with("A majority of the voters must run"));
-    assert!(problems.iter().all(|problem| problem["remedies"] == json!([])), "nobody can be removed now");
+    assert!(
+        problems.iter().all(|problem| problem["remedies"] == json!([])),
+        "no member can be removed without a leader"
+    );
 
     let report = to_json(&stopped(), Err("the node has stopped".to_owned()), &StatusPageConfig::default());
     assert_eq!(report["state"], "stopped");

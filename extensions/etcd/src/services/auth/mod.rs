@@ -33,7 +33,7 @@ use hashed_password::HashedPassword;
 use token::{Claims, Token};
 
 /// Proposes an account change, and returns a response that has only a header.
-macro_rules! changed {
+macro_rules! propose_change {
     ($response:ident, $member:expr, $change:expr) => {
         Ok(Response::new($response { header: $member.change_accounts($change).await? }))
     };
@@ -46,14 +46,14 @@ impl Auth for Member {
         _: Request<AuthEnableRequest>,
     ) -> Result<Response<AuthEnableResponse>, Status> {
         let key = signing_key::generate(self.node().cluster().as_str())?;
-        changed!(AuthEnableResponse, self, AccountChange::Enable { key })
+        propose_change!(AuthEnableResponse, self, AccountChange::Enable { key })
     }
 
     async fn auth_disable(
         &self,
         _: Request<AuthDisableRequest>,
     ) -> Result<Response<AuthDisableResponse>, Status> {
-        changed!(AuthDisableResponse, self, AccountChange::Disable)
+        propose_change!(AuthDisableResponse, self, AccountChange::Disable)
     }
 
     async fn auth_status(
@@ -80,9 +80,9 @@ impl Auth for Member {
     ) -> Result<Response<AuthUserAddResponse>, Status> {
         let hashed = request.extensions().get().cloned();
         let AuthUserAddRequest { name, password, options } = request.into_inner();
-        let needs_none = options.is_some_and(|options| options.no_password);
-        let password = if needs_none { None } else { Some(self.hash(password, hashed).await?) };
-        changed!(AuthUserAddResponse, self, AccountChange::AddUser { name, password })
+        let has_no_password = options.is_some_and(|options| options.no_password);
+        let password = if has_no_password { None } else { Some(self.hash(password, hashed).await?) };
+        propose_change!(AuthUserAddResponse, self, AccountChange::AddUser { name, password })
     }
 
     async fn user_get(
@@ -109,7 +109,7 @@ impl Auth for Member {
         request: Request<AuthUserDeleteRequest>,
     ) -> Result<Response<AuthUserDeleteResponse>, Status> {
         let name = request.into_inner().name;
-        changed!(AuthUserDeleteResponse, self, AccountChange::DeleteUser { name })
+        propose_change!(AuthUserDeleteResponse, self, AccountChange::DeleteUser { name })
     }
 
     async fn user_change_password(
@@ -119,7 +119,7 @@ impl Auth for Member {
         let hashed = request.extensions().get().cloned();
         let AuthUserChangePasswordRequest { name, password } = request.into_inner();
         let password = self.hash(password, hashed).await?;
-        changed!(AuthUserChangePasswordResponse, self, AccountChange::SetPassword { name, password })
+        propose_change!(AuthUserChangePasswordResponse, self, AccountChange::SetPassword { name, password })
     }
 
     async fn user_grant_role(
@@ -127,7 +127,7 @@ impl Auth for Member {
         request: Request<AuthUserGrantRoleRequest>,
     ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
         let AuthUserGrantRoleRequest { user, role } = request.into_inner();
-        changed!(AuthUserGrantRoleResponse, self, AccountChange::GrantRole { user, role })
+        propose_change!(AuthUserGrantRoleResponse, self, AccountChange::GrantRole { user, role })
     }
 
     async fn user_revoke_role(
@@ -135,7 +135,7 @@ impl Auth for Member {
         request: Request<AuthUserRevokeRoleRequest>,
     ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
         let AuthUserRevokeRoleRequest { name: user, role } = request.into_inner();
-        changed!(AuthUserRevokeRoleResponse, self, AccountChange::RevokeRole { user, role })
+        propose_change!(AuthUserRevokeRoleResponse, self, AccountChange::RevokeRole { user, role })
     }
 
     async fn role_add(
@@ -143,7 +143,7 @@ impl Auth for Member {
         request: Request<AuthRoleAddRequest>,
     ) -> Result<Response<AuthRoleAddResponse>, Status> {
         let name = request.into_inner().name;
-        changed!(AuthRoleAddResponse, self, AccountChange::AddRole { name })
+        propose_change!(AuthRoleAddResponse, self, AccountChange::AddRole { name })
     }
 
     async fn role_get(
@@ -183,7 +183,7 @@ impl Auth for Member {
         request: Request<AuthRoleDeleteRequest>,
     ) -> Result<Response<AuthRoleDeleteResponse>, Status> {
         let name = request.into_inner().role;
-        changed!(AuthRoleDeleteResponse, self, AccountChange::DeleteRole { name })
+        propose_change!(AuthRoleDeleteResponse, self, AccountChange::DeleteRole { name })
     }
 
     async fn role_grant_permission(
@@ -199,7 +199,7 @@ impl Auth for Member {
             Type::Readwrite => Access::ReadWrite,
         };
         let permit = AccountChange::Permit { role, key, range_end, access };
-        changed!(AuthRoleGrantPermissionResponse, self, permit)
+        propose_change!(AuthRoleGrantPermissionResponse, self, permit)
     }
 
     async fn role_revoke_permission(
@@ -207,7 +207,11 @@ impl Auth for Member {
         request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {
         let AuthRoleRevokePermissionRequest { role, key, range_end } = request.into_inner();
-        changed!(AuthRoleRevokePermissionResponse, self, AccountChange::Forbid { role, key, range_end })
+        propose_change!(
+            AuthRoleRevokePermissionResponse,
+            self,
+            AccountChange::Forbid { role, key, range_end }
+        )
     }
 }
 

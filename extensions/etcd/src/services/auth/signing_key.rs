@@ -21,7 +21,8 @@ const RANDOM_BYTES: usize = 24;
 /// Generates a random key for this cluster.
 pub(super) fn generate(cluster: &str) -> Result<Hidden<[u8; 32]>, Status> {
     let mut key = [0; 32];
-    getrandom::fill(&mut key).map_err(|error| Status::internal(format!("no random key: {error}")))?;
+    getrandom::fill(&mut key)
+        .map_err(|error| Status::internal(format!("cannot generate a random signing key: {error}")))?;
     Ok(Hidden(with_tag(key, cluster)))
 }
 
@@ -33,7 +34,7 @@ fn with_tag(mut key: [u8; 32], cluster: &str) -> [u8; 32] {
 }
 
 /// Returns the signing key of `accounts` if it was not generated for `cluster`.
-fn inherited(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
+fn inherited_key(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
     accounts.key().copied().filter(|key| with_tag(*key, cluster) != *key)
 }
 
@@ -41,12 +42,13 @@ impl Member {
     /// Returns the accounts whose key verifies tokens, or `None` if no token is valid because the key must be replaced first.
     pub(super) async fn accounts_for_tokens(&self) -> Result<Option<Arc<Accounts>>, Status> {
         let (accounts, cluster) = (self.accounts(), self.node().cluster());
-        if inherited(&accounts, cluster.as_str()).is_none() {
+        if inherited_key(&accounts, cluster.as_str()).is_none() {
             return Ok(Some(accounts));
         }
         let (accounts, can_replace) =
             self.read(LOCAL, |state| (state.accounts.clone(), state.can_replace_key())).await?;
-        Ok(Some(accounts).filter(|accounts| !can_replace || inherited(accounts, cluster.as_str()).is_none()))
+        Ok(Some(accounts)
+            .filter(|accounts| !can_replace || inherited_key(accounts, cluster.as_str()).is_none()))
     }
 
     /// Returns the accounts whose key signs tokens. Replaces an inherited key first.
@@ -55,7 +57,7 @@ impl Member {
             return Ok(accounts);
         }
         let cluster = self.node().cluster();
-        if let Some(old) = inherited(&self.accounts(), cluster.as_str()) {
+        if let Some(old) = inherited_key(&self.accounts(), cluster.as_str()) {
             let replace = AccountChange::ReplaceKey { old: Hidden(old), new: generate(cluster.as_str())? };
             self.execute(Command::Account(Caller::Server, replace)).await?;
         }

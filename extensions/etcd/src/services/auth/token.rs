@@ -112,7 +112,7 @@ mod tests {
         let known = Some(Caller::Password { user: "a".to_owned(), since: 7 });
         assert_eq!(caller(&token, "c", accounts(1), 100), known);
         assert_eq!(caller(&token, "c", accounts(1), 101), Some(Caller::Stranger), "expired");
-        assert_eq!(caller(&token, "d", accounts(1), 0), Some(Caller::Stranger), "another cluster's");
+        assert_eq!(caller(&token, "d", accounts(1), 0), Some(Caller::Stranger), "another cluster");
         assert_eq!(caller(&token, "c", accounts(2), 0), Some(Caller::Stranger), "another key");
         assert_eq!(caller(&token, "c", Accounts::default(), 0), Some(Caller::Nobody), "auth is disabled");
         for at in 0..token.len() {

@@ -69,6 +69,7 @@ impl RangeStream {
         }
         let kvs = found.into_iter().map(response::to_wire_pair).collect();
         let response = RangeResponse { kvs, ..RangeResponse::default() };
+        // A `limit` of 0 or less means no limit. Only the last page has the header and the count.
         if has_more && (limit <= 0 || self.request.limit > 0) {
             return Ok((RangeStreamResponse { range_response: Some(response) }, Some(self)));
         }

@@ -44,9 +44,11 @@ pub(super) fn delete(result: Option<OperationAnswer>, header: Option<ResponseHea
 
 pub(super) fn transaction(done: TransactionAnswer, header: Option<ResponseHeader>) -> TxnResponse {
     let TransactionAnswer { revision, succeeded, answers } = done;
-    let changes = answers.iter().any(is_change);
-    let at = if changes { revision.prev() } else { revision };
-    let mut builder = ResponseBuilder { results: answers.into_iter(), at, last: revision };
+    // Operations before the first write see the previous revision.
+    let has_writes = answers.iter().any(is_change);
+    let current_revision = if has_writes { revision.prev() } else { revision };
+    let mut builder =
+        ResponseBuilder { results: answers.into_iter(), current_revision, write_revision: revision };
     TxnResponse { header, succeeded, responses: builder.take(usize::MAX) }
 }
 
@@ -61,9 +63,9 @@ fn is_change(result: &OperationAnswer) -> bool {
 /// Converts the flat list of a transaction's results into nested responses, each with the revision that its operation saw.
 struct ResponseBuilder {
     results: std::vec::IntoIter<OperationAnswer>,
-    at: Revision,
+    current_revision: Revision,
     /// The revision of the transaction's own writes.
-    last: Revision,
+    write_revision: Revision,
 }
 
 impl ResponseBuilder {
@@ -75,9 +77,12 @@ impl ResponseBuilder {
             && let Some(result) = self.results.next()
         {
             if is_change(&result) {
-                self.at = self.last;
+                self.current_revision = self.write_revision;
             }
-            let header = Some(ResponseHeader { revision: to_i64(self.at.0), ..ResponseHeader::default() });
+            let header = Some(ResponseHeader {
+                revision: to_i64(self.current_revision.0),
+                ..ResponseHeader::default()
+            });
             let response = match result {
                 OperationAnswer::Range(found) => Response::ResponseRange(range(found, header)),
                 OperationAnswer::Put(_) => Response::ResponsePut(put(Some(result), header)),

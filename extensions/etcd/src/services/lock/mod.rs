@@ -1,4 +1,4 @@
-//! etcd's Lock and Election services.
+//! etcd's Lock and Election services. Both are wait queues of keys, in which the oldest key holds the lock or leads.
 
 mod queue;
 
@@ -54,7 +54,7 @@ fn without_code(status: Status) -> Status {
     if status.code() == Code::Unavailable { status } else { Status::unknown(status.message()) }
 }
 
-fn no_key() -> Status {
+fn missing_leader_field() -> Status {
     Status::unknown("\"leader\" field must be provided")
 }
 
@@ -87,7 +87,7 @@ impl Election for Member {
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
         let ProclaimRequest { leader, value } = request.into_inner();
-        let leader = leader.ok_or_else(no_key)?;
+        let leader = leader.ok_or_else(missing_leader_field)?;
         let replaced = self.replace(&leader.key, created(&leader), value, LeaseId(leader.lease)).await;
         let revision =
             replaced.map_err(without_code)?.ok_or_else(|| Status::unknown("election: not leader"))?;
@@ -116,7 +116,7 @@ impl Election for Member {
                     // The first read is linearizable, so that the stream never starts with a deposed leader. Later reads follow the local state.
                     let level = if after.is_none() { ReadLevel::Linearizable } else { LOCAL };
                     if let Some(after) = after {
-                        member.queue_changes(&name, after).await?;
+                        member.wait_for_queue_change(&name, after).await?;
                     }
                     let (leader, revision) = member.holder(&name, level).await?;
                     after = Some(revision);
@@ -136,7 +136,7 @@ impl Election for Member {
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
         let leader = request.into_inner().leader;
-        let leader = leader.ok_or_else(no_key)?;
+        let leader = leader.ok_or_else(missing_leader_field)?;
         let still_leads = created_at(&leader.key, created(&leader));
         let resign = Transaction::new().when(still_leads).then(Delete::new(leader.key));
         let resigned = self.transact(resign).await.map_err(without_code)?;

@@ -39,7 +39,8 @@ pub(crate) struct Holder {
     pub(crate) revision: Revision,
 }
 
-/// Guard for 1 pending request. If the last request for a key is dropped before it acquires the lock, the key that they created is deleted.
+/// Guard for 1 pending request. If the last request for a key is dropped before it acquires the lock, the key is deleted, provided that
+/// a pending request created the key.
 struct QueueGuard {
     member: Member,
     key: Bytes,
@@ -83,17 +84,18 @@ impl Drop for QueueGuard {
             return;
         }
         let Contender { created, served, .. } = contender.remove();
+        // Keep the key if it has acquired the lock, or if no pending request created it.
         if created <= served {
             return;
         }
         // Delete as the server: the caller may have lost its permission since it joined.
         let (member, key) = (self.member.on_behalf_of(Caller::Server), self.key.clone());
         let leave = Transaction::new().when(created_at(&key, created)).then(Delete::new(key.clone()));
-        // Proposed under the lock, so it is applied before the next request for this key.
-        let left = member.node().propose(member.command(Command::Transaction(leave)));
+        // Proposed while `contenders` is locked, so the deletion is applied before the next request for this key.
+        let deletion = member.node().propose(member.command(Command::Transaction(leave)));
         drop(contenders);
         let retry = async move {
-            let has_failed = match left.await {
+            let has_failed = match deletion.await {
                 // Authentication was enabled in the meantime.
                 Ok(result) => result.is_err(),
                 Err(error) => !matches!(error, Error::Stopped { .. }),
@@ -157,9 +159,9 @@ impl Member {
                 return Err(Status::unknown("mutex: session is expired"));
             }
             let found = self.search(contents, ahead.clone()).await?;
-            let Some(next) = found.pairs.into_iter().next() else { return Ok(found.revision) };
+            let Some(predecessor) = found.pairs.into_iter().next() else { return Ok(found.revision) };
             self.wait_for_change(prefix(name), found.revision, |event| {
-                event.is_delete && (event.now.key == next.key || event.now.key == key)
+                event.is_delete && (event.now.key == predecessor.key || event.now.key == key)
             })
             .await?;
         }
@@ -214,7 +216,7 @@ impl Member {
     }
 
     /// Waits for the next change in the queue `name`.
-    pub(crate) async fn queue_changes(&self, name: &[u8], after: Revision) -> Result<(), Status> {
+    pub(crate) async fn wait_for_queue_change(&self, name: &[u8], after: Revision) -> Result<(), Status> {
         self.wait_for_change(prefix(name), after, |_| true).await
     }
 }

@@ -23,8 +23,10 @@ const UNCOPIED_BYTES_MIN: usize = 16 << 10;
 pub(super) struct WatchBody {
     /// The source of responses. `None` once it has ended.
     stream: Option<WatchStream>,
-    /// The batch that is being sent, and the number of its messages that were started.
-    batch: (ResponseBatch, usize),
+    /// The batch that is being sent.
+    batch: ResponseBatch,
+    /// Number of messages of `batch` that were started.
+    messages_started: usize,
     /// The encoded events of the batch, if they are encoded once for all its messages.
     shared: Bytes,
     /// The rest of the current message: either events to encode, or shared bytes.
@@ -37,7 +39,15 @@ pub(super) struct WatchBody {
 impl WatchBody {
     pub(super) fn new(stream: WatchStream) -> Self {
         let (shared, unsent, unsent_bytes) = Default::default();
-        Self { stream: Some(stream), batch: Default::default(), shared, unsent, unsent_bytes, end: None }
+        Self {
+            stream: Some(stream),
+            batch: ResponseBatch::default(),
+            messages_started: 0,
+            shared,
+            unsent,
+            unsent_bytes,
+            end: None,
+        }
     }
 
     /// Encodes everything that is ready, up to the size of a chunk.
@@ -49,7 +59,7 @@ impl WatchBody {
                 continue;
             }
             chunk.extend_from_slice(&mem::take(&mut self.unsent_bytes));
-            let begun = if let Some(&id) = self.batch.0.ids.get(self.batch.1) {
+            let begun = if let Some(&id) = self.batch.ids.get(self.messages_started) {
                 self.begin_message(id, &mut chunk)
             } else {
                 let Some(Poll::Ready(batch)) = self.stream.as_mut().map(|stream| stream.poll_next_unpin(cx))
@@ -59,7 +69,8 @@ impl WatchBody {
                 batch.unwrap_or_else(|| Err(Status::ok(""))).map(|batch| self.begin_batch(batch))
             };
             if let Err(status) = begun {
-                (self.stream, self.batch, self.end) = (None, Default::default(), Some(status));
+                (self.stream, self.end) = (None, Some(status));
+                (self.batch, self.messages_started) = (ResponseBatch::default(), 0);
             }
         }
         chunk
@@ -71,14 +82,16 @@ impl WatchBody {
             mem::take(&mut batch.events).iter().for_each(|event| encode_event(event, &mut shared));
             self.shared = shared.into();
         }
-        self.batch = (batch, 0);
+        (self.batch, self.messages_started) = (batch, 0);
     }
 
     fn begin_message(&mut self, id: i64, chunk: &mut Vec<u8>) -> Result<(), Status> {
-        let (batch, begun) = &mut self.batch;
-        (batch.fields.watch_id, *begun) = (id, *begun + 1);
+        let batch = &mut self.batch;
+        batch.fields.watch_id = id;
+        self.messages_started += 1;
         framing::begin_message(&batch.fields, batch.events_bytes, chunk)?;
-        (self.unsent, self.unsent_bytes) = if *begun == batch.ids.len() {
+        // The last message takes the events, and earlier messages clone them.
+        (self.unsent, self.unsent_bytes) = if self.messages_started == batch.ids.len() {
             (mem::take(&mut batch.events).into_iter(), mem::take(&mut self.shared))
         } else {
             (batch.events.clone().into_iter(), self.shared.clone())

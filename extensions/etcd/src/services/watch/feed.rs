@@ -141,10 +141,10 @@ fn split_into_responses(events: Vec<Event>, accepts_fragments: bool) -> Vec<Resp
     for event in events {
         let bytes = event_bytes(&event);
         if let Some(before) = last.events.last() {
-            let continues = before.now.mod_revision == event.now.mod_revision;
-            let bytes_max = if continues { FRAGMENT_BYTES_MAX } else { RESPONSE_BYTES };
-            if last.events_bytes + bytes > bytes_max && (accepts_fragments || !continues) {
-                last.fields.fragment = continues;
+            let is_same_revision = before.now.mod_revision == event.now.mod_revision;
+            let bytes_max = if is_same_revision { FRAGMENT_BYTES_MAX } else { RESPONSE_BYTES };
+            if last.events_bytes + bytes > bytes_max && (accepts_fragments || !is_same_revision) {
+                last.fields.fragment = is_same_revision;
                 responses.push(std::mem::take(&mut last));
             }
         }

@@ -73,7 +73,7 @@ impl WatchStream {
             Some((now, accounts))
         });
         Self {
-            waker: member.watch_scheduler().join(),
+            waker: member.watch_scheduler().register(),
             member,
             requests: Some(requests),
             watchers: Watchers::default(),
@@ -153,7 +153,7 @@ impl WatchStream {
             Err(_) => return Err(COMPACTED.to_owned()),
         };
         let id = match request.watch_id {
-            0 => self.watchers.choose_id(),
+            0 => self.watchers.allocate_id(),
             id if self.watchers.contains(id) => {
                 return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
             }
@@ -172,8 +172,8 @@ impl WatchStream {
         Ok(id)
     }
 
-    /// Queues the responses to a feed's update for the watchers `ids`.
-    fn report(&mut self, ids: &[i64], update: FeedUpdate) {
+    /// Queues the responses for the watchers `ids`, which share the feed (a watch on the store) that yielded `update`.
+    fn queue_update(&mut self, ids: &[i64], update: FeedUpdate) {
         match update {
             FeedUpdate::Changes(revision, responses) => {
                 let (header, ids) = (self.member.header(revision), Arc::<[i64]>::from(ids));
@@ -200,18 +200,18 @@ impl WatchStream {
     /// Responds to a progress request once no events are pending, so that the reported revision is never ahead of an event.
     fn respond_to_progress_request(&mut self) {
         if let Some(revision) = self.watchers.progress() {
-            self.report_progress(NO_WATCHER, revision);
+            self.queue_progress(NO_WATCHER, revision);
             self.progress_requested = false;
         }
     }
 
     fn notify_idle_watchers(&mut self) {
         for (watch_id, revision) in self.watchers.take_idle() {
-            self.report_progress(watch_id, revision);
+            self.queue_progress(watch_id, revision);
         }
     }
 
-    fn report_progress(&mut self, watch_id: i64, revision: Revision) {
+    fn queue_progress(&mut self, watch_id: i64, revision: Revision) {
         let header = self.member.header(revision);
         self.responses.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() }.into());
     }
@@ -255,7 +255,7 @@ impl Stream for WatchStream {
                 this.cancel_forbidden(&accounts);
             }
             if let Poll::Ready((feed, update)) = update {
-                this.report(&this.watchers.ids_of(feed), update);
+                this.queue_update(&this.watchers.ids_of(feed), update);
                 continue;
             }
             if this.progress_requested {

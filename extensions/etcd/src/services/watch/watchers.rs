@@ -1,6 +1,7 @@
 //! [`Watchers`]: the watchers of 1 stream, by ID.
 //!
-//! Watchers with the same options and start revision are coalesced: they share 1 [`Feed`], whose events are encoded once.
+//! Watchers with the same options and start revision are coalesced, unless they accept fragments: they share 1 [`Feed`], whose events are
+//! encoded once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::{Context, Poll, ready};
@@ -45,7 +46,7 @@ impl Watchers {
     }
 
     /// Returns an unused watcher ID.
-    pub(super) fn choose_id(&mut self) -> i64 {
+    pub(super) fn allocate_id(&mut self) -> i64 {
         while self.contains(self.next_id) {
             self.next_id += 1;
         }

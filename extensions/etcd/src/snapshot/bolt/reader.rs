@@ -89,31 +89,31 @@ impl<F: Read + Seek> Reader<F> {
         expected: u32,
         mut each: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut waiting, mut last) = (Vec::new(), Vec::new());
+        let (mut unvisited, mut last_key) = (Vec::new(), Vec::new());
         loop {
-            let siblings = waiting.len();
+            let siblings = unvisited.len();
             for element in elements(&page).ok_or_else(|| damaged("a page is no valid branch or leaf"))? {
                 match element {
-                    Element::Child(id) => waiting.push(id),
+                    Element::Child(id) => unvisited.push(id),
                     Element::Entry { flags, .. } if flags != expected => return Err(not_a_snapshot()),
-                    Element::Entry { key, .. } if key <= last.as_slice() => {
+                    Element::Entry { key, .. } if key <= last_key.as_slice() => {
                         return Err(damaged("its keys are out of order"));
                     }
                     Element::Entry { key, value, .. } => {
-                        key.clone_into(&mut last);
+                        key.clone_into(&mut last_key);
                         each(key, value)?;
                     }
                 }
             }
-            waiting[siblings..].reverse();
-            let Some(next) = waiting.pop() else { return Ok(()) };
+            unvisited[siblings..].reverse();
+            let Some(next) = unvisited.pop() else { return Ok(()) };
             page = self.page(next)?;
         }
     }
 
     /// Reads a page and its overflow pages.
     fn page(&mut self, id: u64) -> io::Result<Vec<u8>> {
-        self.claim(id)?;
+        self.mark_read(id)?;
         let mut page = vec![0; self.page_bytes as usize];
         self.file.seek(SeekFrom::Start(id * self.page_bytes))?;
         self.file.read_exact(&mut page)?;
@@ -121,7 +121,7 @@ impl<F: Read + Seek> Reader<F> {
             return Err(damaged(format!("page {id} has the ID of another page")));
         }
         let overflow = u64::from((&page[HEADER_BYTES - 4..]).get_u32_le());
-        (1..=overflow).try_for_each(|behind| self.claim(id + behind))?;
+        (1..=overflow).try_for_each(|offset| self.mark_read(id + offset))?;
         let first = page.len();
         page.resize(usize::try_from((1 + overflow) * self.page_bytes).map_err(io::Error::other)?, 0);
         self.file.read_exact(&mut page[first..])?;
@@ -129,7 +129,7 @@ impl<F: Read + Seek> Reader<F> {
     }
 
     /// Marks a page as read. Rejects a page that is outside the file or was already read, which prevents cycles.
-    fn claim(&mut self, id: u64) -> io::Result<()> {
+    fn mark_read(&mut self, id: u64) -> io::Result<()> {
         let is_read = usize::try_from(id).ok().and_then(|id| self.is_read.get_mut(id));
         match is_read.map(|is_read| mem::replace(is_read, true)) {
             None => Err(damaged(format!("page {id} is beyond the end of the file"))),
@@ -180,8 +180,8 @@ fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
         }
         let flags = head.get_u32_le();
         let [offset, key_bytes, value_bytes] = [(); 3].map(|()| head.get_u32_le() as usize);
-        let (key, behind) = from.get(offset..)?.split_at_checked(key_bytes)?;
-        let value = behind.get(..value_bytes)?;
+        let (key, after_key) = from.get(offset..)?.split_at_checked(key_bytes)?;
+        let value = after_key.get(..value_bytes)?;
         unused = unused.checked_sub(key.len() + value.len())?;
         Some(Element::Entry { flags, key, value })
     };

@@ -40,7 +40,7 @@ pub(in crate::snapshot) struct Writer {
     /// The tree of the first bucket in `buckets`.
     tree: Tree,
     /// The root tree, which lists all buckets. `None` once it is written.
-    directory: Option<Tree>,
+    root_tree: Option<Tree>,
     pages: Pages,
     file_bytes: u64,
 }
@@ -48,19 +48,19 @@ pub(in crate::snapshot) struct Writer {
 impl Writer {
     /// Creates a writer, after a first pass that counts the pages. `buckets` is called twice and must return the same entries.
     pub(in crate::snapshot) fn new(buckets: impl Fn() -> Vec<Bucket>) -> Self {
-        let mut counting = Self::of(buckets(), None);
+        let mut counting = Self::with_output(buckets(), None);
         while counting.step() {}
         let pages = counting.pages.next;
         let header = encode_header_pages(counting.pages.last, pages);
-        Self { file_bytes: pages * PAGE_BYTES as u64, ..Self::of(buckets(), Some(header)) }
+        Self { file_bytes: pages * PAGE_BYTES as u64, ..Self::with_output(buckets(), Some(header)) }
     }
 
-    fn of(mut buckets: Vec<Bucket>, unsent: Option<Vec<u8>>) -> Self {
+    fn with_output(mut buckets: Vec<Bucket>, unsent: Option<Vec<u8>>) -> Self {
         buckets.sort_by_key(|bucket| bucket.name);
         Self {
             buckets: buckets.into(),
             tree: Tree::default(),
-            directory: Some(Tree { flags: IS_BUCKET, ..Tree::default() }),
+            root_tree: Some(Tree { flags: IS_BUCKET, ..Tree::default() }),
             pages: Pages { next: FREE_LIST_PAGE + 1, last: FREE_LIST_PAGE, unsent },
             file_bytes: 0,
         }
@@ -79,9 +79,9 @@ impl Writer {
 
     /// Adds 1 entry or finishes 1 tree. Returns false if nothing was left to do.
     fn step(&mut self) -> bool {
-        let Some(mut directory) = self.directory.take() else { return false };
+        let Some(mut root_tree) = self.root_tree.take() else { return false };
         let Some(bucket) = self.buckets.front_mut() else {
-            directory.finish(&mut self.pages);
+            root_tree.finish(&mut self.pages);
             return true;
         };
         if let Some((key, value)) = bucket.entries.next() {
@@ -89,10 +89,10 @@ impl Writer {
         } else {
             let root = mem::take(&mut self.tree).finish(&mut self.pages);
             let value = [root.to_le_bytes(), [0; 8]].concat().into();
-            directory.add(0, Element { key: bucket.name.into(), value, child: 0 }, &mut self.pages);
+            root_tree.add(0, Element { key: bucket.name.into(), value, child: 0 }, &mut self.pages);
             self.buckets.pop_front();
         }
-        self.directory = Some(directory);
+        self.root_tree = Some(root_tree);
         true
     }
 }

@@ -12,8 +12,8 @@ fn options(directory: &Files, id: &str) -> Vec<String> {
 
 /// Returns the TLS options for `files`: the certificate, the key and the CA certificate.
 fn options_of(directory: &Files, files: [&str; 3]) -> Vec<String> {
-    let named = ["--tls-cert", "--tls-key", "--tls-ca"].into_iter().zip(files);
-    named.flat_map(|(option, file)| [option.to_owned(), directory.path(file)]).collect()
+    let pairs = ["--tls-cert", "--tls-key", "--tls-ca"].into_iter().zip(files);
+    pairs.flat_map(|(option, file)| [option.to_owned(), directory.path(file)]).collect()
 }
 
 fn as_strs(options: &[String]) -> Vec<&str> {
@@ -30,8 +30,8 @@ fn peer_with_wrong_or_no_certificate_is_rejected() {
     assert!(output.contains("is not accepted by node 3"), "{output}");
     assert!(output.contains("does not accept the certificate of node 3"), "{output}");
     assert!(output.contains("that the authority of node 3 has signed"), "{output}");
-    let of_2019 = options_of(&good, ["node-3-of-2019.pem", "node-3-of-2019-key.pem", "ca.pem"]);
-    let output = assert_peer_rejected(&cluster, &mut with_credentials(&cluster, 3, &as_strs(&of_2019)));
+    let expired = options_of(&good, ["node-3-of-2019.pem", "node-3-of-2019-key.pem", "ca.pem"]);
+    let output = assert_peer_rejected(&cluster, &mut with_credentials(&cluster, 3, &as_strs(&expired)));
     assert!(output.contains("the certificate of node 3 is not accepted by node"), "{output}");
     assert!(output.contains("CertificateExpired") && output.contains("valid now"), "{output}");
     let output = assert_peer_rejected(&cluster, &mut with_credentials(&cluster, 3, &[]));
@@ -69,8 +69,8 @@ fn invalid_certificate_files_prevent_start() {
     for at in 0..3 {
         let mut files = good;
         files[at] = "nowhere";
-        let unread = format!("cannot read {}: ", directory.path("nowhere"));
-        refused(files, &[&unread, "correct its path or its rights"]);
+        let read_error = format!("cannot read {}: ", directory.path("nowhere"));
+        refused(files, &[&read_error, "correct its path or its rights"]);
     }
     let [cert, key, ca] = good;
     let (is_no_pem, begins) = ("cannot be read as PEM", "give what begins with -----BEGIN CERTIFICATE-----");
@@ -78,14 +78,14 @@ fn invalid_certificate_files_prevent_start() {
     let begins_a_key = "give what begins with -----BEGIN PRIVATE KEY-----";
     refused([cert, "rubbish", ca], &["the node's private key", is_no_pem, begins_a_key]);
     refused([cert, key, "rubbish"], &["the authority's certificate", is_no_pem, begins]);
-    let unfit = "the node's certificate and private key do not fit";
-    refused(["hollow", key, ca], &[unfit, "give the key that the certificate was made for"]);
-    refused([cert, "node-2-key.pem", ca], &[unfit, "give the key that the certificate was made for"]);
-    let of_no_use = "the authority's certificate is of no use";
-    refused([cert, key, "hollow"], &[of_no_use, "give the one that signs the members' certificates"]);
-    let not_ours = "the node's certificate is not for node-3.kv.quorate";
+    let key_mismatch = "the node's certificate and private key do not fit";
+    refused(["hollow", key, ca], &[key_mismatch, "give the key that the certificate was made for"]);
+    refused([cert, "node-2-key.pem", ca], &[key_mismatch, "give the key that the certificate was made for"]);
+    let invalid_authority = "the authority's certificate is of no use";
+    refused([cert, key, "hollow"], &[invalid_authority, "give the one that signs the members' certificates"]);
+    let wrong_name = "the node's certificate is not for node-3.kv.quorate";
     let files = ["node-2.pem", "node-2-key.pem", ca];
-    refused(files, &[not_ours, "it needs that as a subject alternative DNS name"]);
+    refused(files, &[wrong_name, "it needs that as a subject alternative DNS name"]);
 }
 
 /// Uses a new data directory, because the existing log would reject another cluster name first.
@@ -135,10 +135,10 @@ fn sighup_with_invalid_certificate_keeps_previous() {
     let mut process = cluster.start_piped(3, &mut command);
     directory.write("node-3.pem", "no certificate");
     process.signal("-HUP");
-    let errors = BufReader::new(process.0.stderr.take().expect("its errors are piped"));
+    let errors = BufReader::new(process.0.stderr.take().expect("stderr is piped"));
     let mut lines = errors.lines().map_while(Result::ok);
-    for whom in ["members", "clients"] {
-        let begins = format!("kv: node 3: for {whom}: the node's certificate cannot be read as PEM");
+    for audience in ["members", "clients"] {
+        let begins = format!("kv: node 3: for {audience}: the node's certificate cannot be read as PEM");
         let output = lines.find(|line| line.starts_with(&begins)).expect("each certificate has a warning");
         assert!(output.ends_with("; it keeps the previous credentials"), "{output}");
     }

@@ -73,8 +73,8 @@ async fn token_of_another_restored_copy_is_refused() {
     let token = log_in(&drill).await;
     assert!(is_root(&drill, &token).await);
     assert!(!is_root(&production, &token).await, "before the first login");
-    let own = log_in(&production).await;
-    assert!(is_root(&production, &own).await);
+    let production_token = log_in(&production).await;
+    assert!(is_root(&production, &production_token).await);
     assert!(!is_root(&production, &token).await, "after the first login");
 }
 
