@@ -13,17 +13,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // An instance receives the current value, then each new value.
     let mut limit = b.observe("settings/limit");
-    let now = limit.next().await?.ok_or("no limit is set")?;
-    println!("the limit is {:?}", now.value);
+    let current = limit.next().await?.ok_or("no limit is set")?;
+    println!("the limit is {:?}", current.value);
 
     // An operator updates the value by compare-and-swap.
     let change = Transaction::new()
-        .when(Condition::unchanged_since("settings/limit", now.mod_revision))
+        .when(Condition::unchanged_since("settings/limit", current.mod_revision))
         .then(Put::new("settings/limit", "200"));
     assert!(a.transaction(change).await?.succeeded);
 
-    let now = limit.next().await?.ok_or("no limit is set")?;
-    println!("the limit is {:?}", now.value);
-    assert_eq!(now.value, "200");
+    let current = limit.next().await?.ok_or("no limit is set")?;
+    println!("the limit is {:?}", current.value);
+    assert_eq!(current.value, "200");
     Ok(())
 }

@@ -26,12 +26,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut leaders = c.observe_leader("scheduler");
     assert!(leaders.next().await?.is_none());
 
-    let held = a.elect("scheduler", "a").await?;
+    let first_leadership = a.elect("scheduler", "a").await?;
     let b = tokio::spawn(run(b, "b"));
     let leader = leaders.next().await?.ok_or("nobody leads")?;
     println!("{:?} leads", leader.value);
     assert_eq!(leader.value, "a");
-    held.resign().await?;
+    first_leadership.resign().await?;
     b.await??;
     Ok(())
 }

@@ -6,15 +6,22 @@ use quorate_coordination::{Coordination, Store};
 
 /// A resource outside the cluster: the highest fencing token seen so far, and the text of the report.
 #[derive(Default)]
-struct Report(Mutex<(u64, String)>);
+struct Report(Mutex<ReportState>);
+
+#[derive(Default)]
+struct ReportState {
+    highest_token: u64,
+    text: String,
+}
 
 impl Report {
     fn write(&self, token: u64, text: &str) -> Result<(), String> {
         let mut report = self.0.lock().map_err(|error| error.to_string())?;
-        if token < report.0 {
-            return Err(format!("token {token} is stale, the highest token is {}", report.0));
+        if token < report.highest_token {
+            return Err(format!("token {token} is stale, the highest token is {}", report.highest_token));
         }
-        *report = (token, text.to_owned());
+        report.highest_token = token;
+        text.clone_into(&mut report.text);
         Ok(())
     }
 }
@@ -26,13 +33,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (a, b, report) = (Coordination::new(a)?, Coordination::new(b)?, Report::default());
 
     let lock = a.lock("report").await?;
-    let paused = lock.fencing_token();
-    report.write(paused, "by a")?;
+    let stale_token = lock.fencing_token();
+    report.write(stale_token, "by a")?;
     lock.release().await?; // or the lease expires while `a` is paused
 
     let lock = b.lock("report").await?;
     report.write(lock.fencing_token(), "by b")?;
-    let refused = report.write(paused, "by a, too late");
+    let refused = report.write(stale_token, "by a, too late");
     println!("{refused:?}");
     assert!(refused.is_err());
     Ok(())

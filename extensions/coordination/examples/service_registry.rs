@@ -12,8 +12,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (a, b) = (Coordination::new(a)?, Coordination::new(b)?);
 
     // An instance registers. If the instance dies, its key expires with the lease after 10 s.
-    let alive = a.lease(Duration::from_secs(10)).await?;
-    alive.put("services/web/1", "10.0.0.1:80").await?;
+    let registration = a.lease(Duration::from_secs(10)).await?;
+    registration.put("services/web/1", "10.0.0.1:80").await?;
 
     // A client lists all instances, then watches from the next revision.
     let web = KeyRange::prefix("services/web/");
@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     assert_eq!(listed.pairs.len(), 1);
     let mut changes = b.watch(web, Some(listed.revision.next())).await?;
 
-    alive.revoke().await?; // graceful shutdown
+    registration.revoke().await?; // graceful shutdown
     for event in changes.next().await?.events {
         println!("{:?} is {}", event.now.key, if event.is_delete { "gone" } else { "there" });
         assert!(event.is_delete);

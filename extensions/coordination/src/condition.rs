@@ -74,11 +74,11 @@ impl Condition {
 
     /// Evaluates the condition for a single key. `None` is a missing key.
     pub(crate) fn holds_for(&self, pair: Option<&KeyValue>) -> bool {
-        let of = |number: fn(&KeyValue) -> u64| pair.map_or(0, |pair| signed(number(pair)));
+        let property_or_zero = |number: fn(&KeyValue) -> u64| pair.map_or(0, |pair| signed(number(pair)));
         let order = match &self.property {
-            Property::Version(number) => of(|pair| pair.version).cmp(number),
-            Property::CreateRevision(number) => of(|pair| pair.create_revision.0).cmp(number),
-            Property::ModRevision(number) => of(|pair| pair.mod_revision.0).cmp(number),
+            Property::Version(number) => property_or_zero(|pair| pair.version).cmp(number),
+            Property::CreateRevision(number) => property_or_zero(|pair| pair.create_revision.0).cmp(number),
+            Property::ModRevision(number) => property_or_zero(|pair| pair.mod_revision.0).cmp(number),
             Property::Lease(number) => {
                 pair.and_then(|pair| pair.lease).map_or(0, |lease| lease.0).cmp(number)
             }

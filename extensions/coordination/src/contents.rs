@@ -113,17 +113,17 @@ impl Contents {
         self.check_readable(query.revision)?;
         let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
         // In key order, `limit` pairs suffice, plus 1 to detect `has_more`.
-        let collected = if query.order.is_none() { limit.saturating_add(1) } else { usize::MAX };
-        let (mut seen, mut count, mut pairs) = (0, 0, Vec::new());
+        let collect_max = if query.order.is_none() { limit.saturating_add(1) } else { usize::MAX };
+        let (mut scanned, mut count, mut pairs) = (0, 0, Vec::new());
         let visited = self.visit_while(&query.range, query.revision.unwrap_or(self.revision), |pair| {
-            seen += 1;
+            scanned += 1;
             if let Some(pair) = pair {
                 count += 1;
-                if query.detail != Detail::Count && pairs.len() < collected && query.includes(pair) {
+                if query.detail != Detail::Count && pairs.len() < collect_max && query.includes(pair) {
                     pairs.push(pair.clone());
                 }
             }
-            if seen > keys_max { Break(()) } else { Continue(()) }
+            if scanned > keys_max { Break(()) } else { Continue(()) }
         });
         if visited.is_break() {
             return Ok(None);
@@ -272,7 +272,7 @@ impl Contents {
         content: impl FnOnce(Option<&KeyValue>) -> (Bytes, Option<LeaseId>),
     ) -> Event {
         let mod_revision = self.revision.next();
-        let Some(held) = self.keys.get_mut(key) else {
+        let Some(current) = self.keys.get_mut(key) else {
             let ((value, lease), key) = (content(None), key.clone());
             let now = KeyValue { key, value, create_revision: mod_revision, mod_revision, version: 1, lease };
             let now = Arc::new(now);
@@ -280,9 +280,10 @@ impl Contents {
             return Event { now, before: None, is_delete: false };
         };
         // All versions share the key's buffer, so a search among them hits the CPU cache.
-        let ((value, lease), key) = (content(Some(held)), held.key.clone());
-        let now = Arc::new(KeyValue { key, value, mod_revision, version: held.version + 1, lease, ..**held });
-        let before = std::mem::replace(held, now.clone());
+        let ((value, lease), key) = (content(Some(current)), current.key.clone());
+        let now =
+            Arc::new(KeyValue { key, value, mod_revision, version: current.version + 1, lease, ..**current });
+        let before = std::mem::replace(current, now.clone());
         self.add_to_totals(&now);
         self.remove_from_totals(&before);
         Event { now, before: Some(before), is_delete: false }
@@ -330,14 +331,14 @@ impl Contents {
             && revision < self.compacted
         {
             let events = events.clone();
-            let now = events.len().min(self.reclaimed + left);
-            for event in &events[self.reclaimed..now] {
+            let end = events.len().min(self.reclaimed + left);
+            for event in &events[self.reclaimed..end] {
                 self.replaced.remove(&(event.now.key.clone(), revision));
                 self.history_bytes -= event.bytes_before();
             }
-            left -= now - self.reclaimed;
-            self.reclaimed = now;
-            if now == events.len() {
+            left -= end - self.reclaimed;
+            self.reclaimed = end;
+            if end == events.len() {
                 self.history.pop_oldest();
                 self.reclaimed = 0;
             }
@@ -357,9 +358,9 @@ impl Contents {
         self.digest = self.digest.wrapping_add(new.digest());
     }
 
-    fn remove_from_totals(&mut self, gone: &KeyValue) {
-        self.live_bytes -= gone.bytes();
-        self.digest = self.digest.wrapping_sub(gone.digest());
+    fn remove_from_totals(&mut self, removed: &KeyValue) {
+        self.live_bytes -= removed.bytes();
+        self.digest = self.digest.wrapping_sub(removed.digest());
     }
 
     /// Sets the current revision and the compaction revision, for restores and imports.

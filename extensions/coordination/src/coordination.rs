@@ -100,8 +100,8 @@ impl Coordination {
 
     /// Deletes the keys in `range`, and returns their number.
     pub async fn delete(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
-        let answer = self.transaction(Transaction::new().then(Delete::new(range))).await?;
-        match answer.answers.first() {
+        let response = self.transaction(Transaction::new().then(Delete::new(range))).await?;
+        match response.answers.first() {
             Some(OperationAnswer::Delete { count, .. }) => Ok(*count),
             _ => Err(Error::unexpected_response()),
         }
@@ -110,7 +110,7 @@ impl Coordination {
     /// Executes a transaction atomically.
     pub async fn transaction(&self, transaction: Transaction) -> Result<TransactionAnswer, Error> {
         match self.execute(Command::Transaction(transaction)).await? {
-            Done::Transaction(answer) => Ok(answer),
+            Done::Transaction(response) => Ok(response),
             _ => Err(Error::unexpected_response()),
         }
     }
@@ -173,7 +173,7 @@ impl Coordination {
     }
 
     /// Returns this member's applied contents, read at `level`, and the handle for watching later changes.
-    pub(crate) async fn applied(&self, level: ReadLevel) -> Result<(Contents, Watches), Error> {
+    pub(crate) async fn applied_contents(&self, level: ReadLevel) -> Result<(Contents, Watches), Error> {
         Ok(self.node().read_at(level, |store| (store.contents().clone(), store.watches())).await?)
     }
 

@@ -43,7 +43,7 @@ struct LeaseInner {
     id: LeaseId,
     clock: SystemClock,
     /// Local time until which the lease is certainly valid. [`Time::ZERO`] once the lease is lost.
-    until: Arc<watch::Sender<Time>>,
+    valid_until: Arc<watch::Sender<Time>>,
     renewal_task: JoinHandle<()>,
     queue_numbers: AtomicU64,
 }
@@ -71,10 +71,17 @@ impl Lease {
             return Err(Error::unexpected_response());
         };
         let ttl = Duration::from_secs(ttl_seconds);
-        let until = Arc::new(watch::Sender::new(sent_at + ttl));
-        let renewal_task = coordination.spawn(renew(coordination.clone(), id, ttl, clock, until.clone()));
-        let inner =
-            LeaseInner { coordination, id, clock, until, renewal_task, queue_numbers: AtomicU64::new(0) };
+        let valid_until = Arc::new(watch::Sender::new(sent_at + ttl));
+        let renewal_task =
+            coordination.spawn(renew(coordination.clone(), id, ttl, clock, valid_until.clone()));
+        let inner = LeaseInner {
+            coordination,
+            id,
+            clock,
+            valid_until,
+            renewal_task,
+            queue_numbers: AtomicU64::new(0),
+        };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -91,13 +98,13 @@ impl Lease {
 
     /// Returns true if the lease may have ended, so that the holder must not rely on it.
     pub fn is_lost(&self) -> bool {
-        let until = self.inner.until.borrow();
-        self.inner.clock.now() >= *until
+        let valid_until = self.inner.valid_until.borrow();
+        self.inner.clock.now() >= *valid_until
     }
 
     /// Waits until the lease is lost.
     pub async fn lost(&self) {
-        let mut changes = self.inner.until.subscribe();
+        let mut changes = self.inner.valid_until.subscribe();
         while !self.is_lost() {
             let left = changes.borrow_and_update().since(self.inner.clock.now());
             select! {
@@ -111,7 +118,7 @@ impl Lease {
     /// Revokes the lease and deletes its keys. Dropping the last clone revokes the lease in the background.
     pub async fn revoke(self) -> Result<(), Error> {
         self.inner.renewal_task.abort();
-        self.inner.until.send_replace(Time::ZERO);
+        self.inner.valid_until.send_replace(Time::ZERO);
         revoke(self.coordination(), self.id()).await
     }
 
@@ -127,8 +134,8 @@ impl Lease {
 
     /// Returns a closure that checks whether the lease is lost, without keeping the lease alive.
     pub(crate) fn is_lost_check(&self) -> impl Fn() -> bool + Send + use<> {
-        let (clock, until) = (self.inner.clock, self.inner.until.subscribe());
-        move || clock.now() >= *until.borrow()
+        let (clock, valid_until) = (self.inner.clock, self.inner.valid_until.subscribe());
+        move || clock.now() >= *valid_until.borrow()
     }
 
     pub(crate) fn coordination(&self) -> &Coordination {
@@ -144,7 +151,7 @@ impl Lease {
 impl Drop for LeaseInner {
     fn drop(&mut self) {
         self.renewal_task.abort();
-        if self.until.send_replace(Time::ZERO) > Time::ZERO {
+        if self.valid_until.send_replace(Time::ZERO) > Time::ZERO {
             let (coordination, id) = (self.coordination.clone(), self.id);
             // If the revocation fails, the lease expires after its TTL.
             self.coordination.spawn(async move { drop(revoke(&coordination, id).await) });
@@ -160,12 +167,19 @@ async fn revoke(coordination: &Coordination, id: LeaseId) -> Result<(), Error> {
 }
 
 /// Returns the holder's new deadline after the response to a renewal that was sent at `sent_at`, or [`Time::ZERO`] if the lease is lost.
-/// `until` is the previous deadline. `lasts` is the renewed TTL, or `None` if the store has ended the lease.
-pub(crate) fn renewed_deadline(until: Time, mut sent_at: Time, lasts: Option<Duration>, now: Time) -> Time {
+/// `valid_until` is the previous deadline. `renewed_ttl` is the renewed TTL, or `None` if the store has ended the lease.
+pub(crate) fn renewed_deadline(
+    valid_until: Time,
+    mut sent_at: Time,
+    renewed_ttl: Option<Duration>,
+    now: Time,
+) -> Time {
     if mutated("lease/counted-from-the-answer") {
         sent_at = now;
     }
-    lasts.filter(|_| now < until).map_or(Time::ZERO, |lasts| until.max(sent_at + lasts))
+    renewed_ttl
+        .filter(|_| now < valid_until)
+        .map_or(Time::ZERO, |renewed_ttl| valid_until.max(sent_at + renewed_ttl))
 }
 
 /// Renews the lease until it is lost.
@@ -174,28 +188,28 @@ async fn renew(
     id: LeaseId,
     ttl: Duration,
     clock: SystemClock,
-    until: Arc<watch::Sender<Time>>,
+    valid_until: Arc<watch::Sender<Time>>,
 ) {
-    let mut due = interval(ttl / RENEWALS_PER_TTL);
-    due.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    due.tick().await; // the first tick is immediate
+    let mut renewal_timer = interval(ttl / RENEWALS_PER_TTL);
+    renewal_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    renewal_timer.tick().await; // the first tick is immediate
     // Renewals overlap, because a renewal that is in flight while there is no leader can block for a long time.
     let mut renewals = FuturesUnordered::new();
     loop {
         select! {
-            _ = due.tick() => {
+            _ = renewal_timer.tick() => {
                 let (sent_at, renewal) = (clock.now(), coordination.execute(Command::Renew(vec![id])));
                 renewals.push(async move { (sent_at, renewal.await) });
             }
             Some((sent_at, response)) = renewals.next() => {
                 let Ok(Done::Renewed { ttls_seconds, .. }) = response else { continue };
-                let lasts = (ttls_seconds != [0]).then_some(ttl);
+                let renewed_ttl = (ttls_seconds != [0]).then_some(ttl);
                 // Read the clock under the channel's lock, so that a lease that was observed as lost stays lost.
-                until.send_modify(|until| *until = renewed_deadline(*until, sent_at, lasts, clock.now()));
+                valid_until.send_modify(|valid_until| *valid_until = renewed_deadline(*valid_until, sent_at, renewed_ttl, clock.now()));
             }
         }
-        if clock.now() >= *until.borrow() {
-            until.send_replace(Time::ZERO);
+        if clock.now() >= *valid_until.borrow() {
+            valid_until.send_replace(Time::ZERO);
             // The store may still have the lease. Revoke it, so that waiters need not wait for its expiry.
             let _ = revoke(&coordination, id).await;
             return;

@@ -30,7 +30,7 @@ impl Observer {
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         loop {
             let level = if self.has_started { LOCAL_READ } else { ReadLevel::Linearizable };
-            let (contents, watches) = self.coordination.applied(level).await?;
+            let (contents, watches) = self.coordination.applied_contents(level).await?;
             let first = oldest(&contents, &self.range)?;
             if !self.has_started || self.last_value != first {
                 (self.has_started, self.last_value) = (true, first.clone());

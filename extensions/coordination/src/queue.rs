@@ -36,8 +36,8 @@ impl QueueHead {
     /// Puts a key into the queue `name`, and waits until that key is the first.
     pub(crate) async fn acquire(lease: &Lease, name: Bytes, value: Bytes) -> Result<Self, Error> {
         let queue = queue_prefix(&name);
-        let own = format!("{}.{}", lease.id(), lease.next_queue_number());
-        let key = Bytes::from([&queue[..], own.as_bytes()].concat());
+        let key_suffix = format!("{}.{}", lease.id(), lease.next_queue_number());
+        let key = Bytes::from([&queue[..], key_suffix.as_bytes()].concat());
         let (release, released) = oneshot::channel();
         let (created_sender, created_receiver) = oneshot::channel();
         let coordination = lease.coordination();
@@ -58,7 +58,7 @@ impl QueueHead {
     /// Waits until all earlier keys of the queue are deleted. Local reads suffice, because a new key never precedes an existing key.
     async fn wait_until_first(&self, queue: KeyRange) -> Result<(), Error> {
         loop {
-            let (contents, watches) = self.coordination().applied(LOCAL_READ).await?;
+            let (contents, watches) = self.coordination().applied_contents(LOCAL_READ).await?;
             if self.is_lost_in(&contents) {
                 return Err(self.lost_error());
             }
@@ -88,7 +88,7 @@ impl QueueHead {
     /// Waits until the lease is lost, another client has deleted the key, or the node has stopped.
     pub(crate) async fn lost(&self) {
         let deleted = async {
-            while let Ok((contents, watches)) = self.coordination().applied(LOCAL_READ).await
+            while let Ok((contents, watches)) = self.coordination().applied_contents(LOCAL_READ).await
                 && !self.is_lost_in(&contents)
                 && until_deleted(self.coordination(), &watches, self.key.clone(), contents.revision())
                     .await

@@ -62,7 +62,7 @@ pub enum Direction {
     Descending,
 }
 
-const ANY: (Revision, Revision) = (Revision::ZERO, Revision(u64::MAX));
+const ALL_REVISIONS: (Revision, Revision) = (Revision::ZERO, Revision(u64::MAX));
 
 impl RangeQuery {
     /// Creates a query for all keys of `range` at the current revision.
@@ -72,8 +72,8 @@ impl RangeQuery {
             revision: None,
             limit: None,
             order: None,
-            mod_revisions: ANY,
-            create_revisions: ANY,
+            mod_revisions: ALL_REVISIONS,
+            create_revisions: ALL_REVISIONS,
             detail: Detail::Full,
         }
     }

@@ -11,7 +11,7 @@ use crate::revision::Revision;
 #[non_exhaustive]
 pub enum Refusal {
     /// The requested revision was compacted.
-    #[error("revision {asked} was compacted: the oldest one left is {compacted}")]
+    #[error("revision {asked} was compacted: the oldest revision left is {compacted}")]
     Compacted {
         /// The requested revision.
         asked: Revision,
@@ -19,7 +19,7 @@ pub enum Refusal {
         compacted: Revision,
     },
     /// The store has not reached the requested revision.
-    #[error("revision {asked} does not exist yet: the newest one is {newest}")]
+    #[error("revision {asked} does not exist yet: the newest revision is {newest}")]
     Future {
         /// The requested revision.
         asked: Revision,

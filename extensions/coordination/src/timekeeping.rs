@@ -71,12 +71,12 @@ impl Ticker {
     }
 }
 
-/// Compacts the history periodically, retaining between 1 and 2 times `kept` of changes.
-pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, kept: Duration) {
+/// Compacts the history periodically, retaining between 1 and 2 times `retention` of changes.
+pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, retention: Duration) {
     let revisions = |store: &Store| (store.contents().revision(), store.contents().compacted());
     let mut before = None;
     while node.status().stopped.is_none() {
-        sleep(kept).await;
+        sleep(retention).await;
         let Ok((newest, compacted)) = node.read_at(LOCAL_READ, revisions).await else { continue };
         if let Some(before) = before.replace(newest).filter(|before| *before > compacted) {
             // The command is rejected if another member has just compacted. After a failure, the next iteration compacts.
@@ -115,7 +115,7 @@ mod tests {
     #[tokio::test]
     async fn periodic_compaction_advances_compacted_revision() {
         let [node] = quorate::local::cluster(Store::default).unwrap();
-        let kept = compact_periodically(node.clone(), Duration::from_millis(20));
+        let compaction = compact_periodically(node.clone(), Duration::from_millis(20));
         let written = async {
             while node.read(|store| store.contents().compacted()).await.unwrap() < Revision(5) {
                 let put = Transaction::new().then(Put::new("a", "1"));
@@ -124,7 +124,7 @@ mod tests {
         };
         let compacted = async {
             tokio::select! {
-                () = kept => panic!("compaction ended while the node was running"),
+                () = compaction => panic!("compaction ended while the node was running"),
                 () = written => {}
             }
         };

@@ -47,10 +47,10 @@ pub(crate) async fn advertised_address(
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
                 // On Debian, a host's own name resolves locally to a loopback address, which other machines cannot use.
-                Some(named) if named.ip().is_loopback() && !local.ip().is_loopback() => {
-                    ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, named.port()))
+                Some(resolved) if resolved.ip().is_loopback() && !local.ip().is_loopback() => {
+                    ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, resolved.port()))
                 }
-                named => named,
+                resolved => resolved,
             },
             None if !local.ip().is_unspecified() => Some(local),
             None => ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, local.port())),

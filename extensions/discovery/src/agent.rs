@@ -42,7 +42,7 @@ pub(crate) struct Agent {
     /// The leader named by the last redirect. Cleared by the next request.
     leader: Option<NodeId>,
     /// Time since which live machines have covered a majority of the seeds.
-    seeded_at: Option<Duration>,
+    seeds_covered_since: Option<Duration>,
     hello_at: Duration,
     request_at: Duration,
     poll_at: Duration,
@@ -91,7 +91,7 @@ impl Agent {
             seeds,
             presence: Presence::Member,
             leader: None,
-            seeded_at: None,
+            seeds_covered_since: None,
             hello_at: Duration::ZERO,
             request_at: Duration::ZERO,
             poll_at: Duration::ZERO,
@@ -133,7 +133,8 @@ impl Agent {
     }
 
     pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, Datagram)> {
-        let gossip = self.gossip.take_outbox().into_iter().map(|(to, rumour)| (to, Datagram::Gossip(rumour)));
+        let gossip =
+            self.gossip.take_outbox().into_iter().map(|(to, message)| (to, Datagram::Gossip(message)));
         self.outbox.extend(gossip);
         std::mem::take(&mut self.outbox)
     }
@@ -229,8 +230,8 @@ impl Agent {
         let view = View { candidates: alive.iter().map(candidate).collect(), seeds: self.seeds.clone() };
         self.wait_reason = view.bootstrap_blocker(self.expected);
         let (covered, seeds) = view.seeds.covered(|machine| view.has(machine));
-        self.seeded_at = (covered * 2 > seeds).then(|| self.seeded_at.unwrap_or(now));
-        if self.seeded_at.is_some_and(|since| now >= since + BOOTSTRAP_DELAY) {
+        self.seeds_covered_since = (covered * 2 > seeds).then(|| self.seeds_covered_since.unwrap_or(now));
+        if self.seeds_covered_since.is_some_and(|since| now >= since + BOOTSTRAP_DELAY) {
             let outbox = self.bootstrap.tick(now, &view, self.rng.random());
             self.send(outbox, None);
         }
@@ -282,7 +283,7 @@ impl Agent {
 
     pub(crate) fn receive(&mut self, now: Duration, from: SocketAddr, datagram: Datagram) {
         match datagram {
-            Datagram::Gossip(rumour) => self.gossip.receive(now, from, rumour),
+            Datagram::Gossip(message) => self.gossip.receive(now, from, message),
             Datagram::Hello { at, peer, record } => {
                 self.gossip.add_peer(now, peer, record);
                 let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
@@ -339,8 +340,10 @@ impl Agent {
         let alive = alive.filter_map(|machine| Some((machine.node?.0, machine.address)));
         // Later sources are more recent and take precedence. Each address belongs to a single node.
         let mut peers = BTreeMap::new();
-        let own = (node, self.gossip.me().address.clone());
-        for (node, address) in initial.into_iter().chain(self.state.peers.clone()).chain(alive).chain([own]) {
+        let own_entry = (node, self.gossip.me().address.clone());
+        for (node, address) in
+            initial.into_iter().chain(self.state.peers.clone()).chain(alive).chain([own_entry])
+        {
             peers.retain(|_, known| *known != address);
             peers.insert(NodeId(node), address);
         }

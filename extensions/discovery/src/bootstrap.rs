@@ -95,8 +95,8 @@ pub(crate) struct Bootstrap {
 struct Proposal {
     ballot: Ballot,
     view: View,
-    begun: Duration,
-    resend: Duration,
+    began_at: Duration,
+    resend_at: Duration,
     promises: BTreeMap<MachineId, Option<(Ballot, InitialMembers)>>,
     value: Option<InitialMembers>,
     accepted: BTreeSet<MachineId>,
@@ -147,11 +147,11 @@ impl Bootstrap {
         let is_oldest = oldest.is_some_and(|oldest| oldest.machine == self.me);
         match &mut self.proposal {
             _ if self.decided.is_some() => Vec::new(),
-            Some(proposal) if now < proposal.begun + self.ballot_timeout => {
-                if now < proposal.resend {
+            Some(proposal) if now < proposal.began_at + self.ballot_timeout => {
+                if now < proposal.resend_at {
                     return Vec::new();
                 }
-                proposal.resend = now + RESEND_INTERVAL;
+                proposal.resend_at = now + RESEND_INTERVAL;
                 proposal.pending_requests()
             }
             _ if !is_oldest
@@ -173,8 +173,8 @@ impl Bootstrap {
         let proposal = Proposal {
             ballot,
             view,
-            begun: now,
-            resend: now + RESEND_INTERVAL,
+            began_at: now,
+            resend_at: now + RESEND_INTERVAL,
             promises: BTreeMap::from([(self.me, self.vote.accepted.clone())]),
             value: None,
             accepted: BTreeSet::new(),
@@ -235,9 +235,9 @@ impl Bootstrap {
     /// uptime.
     fn on_promise(&mut self, random: u64) -> Outbox {
         let Some(proposal) = &mut self.proposal else { return Vec::new() };
-        let has = |machine| proposal.promises.contains_key(&machine);
+        let includes = |machine| proposal.promises.contains_key(&machine);
         let is_due = proposal.value.is_none() && proposal.ballot >= self.vote.promised;
-        if !is_due || !is_quorum(self.expected, &proposal.view.seeds, has, proposal.promises.len()) {
+        if !is_due || !is_quorum(self.expected, &proposal.view.seeds, includes, proposal.promises.len()) {
             return Vec::new();
         }
         let accepted = proposal.promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
@@ -254,8 +254,8 @@ impl Bootstrap {
     /// Decides the value once a quorum has accepted it, and returns the `Decided` messages.
     fn on_accepted(&mut self) -> Outbox {
         let Some(proposal) = &self.proposal else { return Vec::new() };
-        let has = |machine| proposal.accepted.contains(&machine);
-        if !is_quorum(self.expected, &proposal.view.seeds, has, proposal.accepted.len()) {
+        let includes = |machine| proposal.accepted.contains(&machine);
+        if !is_quorum(self.expected, &proposal.view.seeds, includes, proposal.accepted.len()) {
             return Vec::new();
         }
         let Some(value) = proposal.value.clone() else { return Vec::new() };
@@ -318,9 +318,9 @@ impl View {
     }
 }
 
-/// Returns true if the `count` machines for which `has` is true form a quorum.
-fn is_quorum(expected: usize, seeds: &Seeds, has: impl Fn(MachineId) -> bool, count: usize) -> bool {
-    let (covered, seeds) = seeds.covered(has);
+/// Returns true if the `count` machines for which `includes` is true form a quorum.
+fn is_quorum(expected: usize, seeds: &Seeds, includes: impl Fn(MachineId) -> bool, count: usize) -> bool {
+    let (covered, seeds) = seeds.covered(includes);
     count >= expected && covered * 2 > seeds
 }
 

@@ -8,7 +8,7 @@ use credentials::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::bootstrap;
-use crate::gossip::Rumour;
+use crate::gossip::GossipMessage;
 use crate::machine::MachineId;
 use crate::records::Record;
 use crate::swim::Peer;
@@ -16,7 +16,7 @@ use crate::swim::Peer;
 /// A UDP message between machines.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Datagram {
-    Gossip(Rumour),
+    Gossip(GossipMessage),
     /// A probe of the seed address `at`, to identify the machine there.
     Hello {
         at: SocketAddr,
@@ -85,14 +85,14 @@ impl Cipher {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).ok()?;
         let body = postcard::to_stdvec(datagram).ok()?;
-        let sealed = self.0.encrypt(&XNonce::from(nonce), &*body).ok()?;
-        Some([&nonce[..], &sealed].concat())
+        let ciphertext = self.0.encrypt(&XNonce::from(nonce), &*body).ok()?;
+        Some([&nonce[..], &ciphertext].concat())
     }
 
     /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or the bytes are not a valid datagram.
-    pub(crate) fn decrypt(&self, sealed: &[u8]) -> Option<Datagram> {
-        let (nonce, sealed) = sealed.split_first_chunk::<NONCE_BYTES>()?;
-        postcard::from_bytes(&self.0.decrypt(&XNonce::from(*nonce), sealed).ok()?).ok()
+    pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Option<Datagram> {
+        let (nonce, ciphertext) = ciphertext.split_first_chunk::<NONCE_BYTES>()?;
+        postcard::from_bytes(&self.0.decrypt(&XNonce::from(*nonce), ciphertext).ok()?).ok()
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
         let cipher = Cipher::new("orders", Some(&secret));
         let encrypted = cipher.encrypt(&datagram).unwrap();
         assert_eq!(cipher.decrypt(&encrypted), Some(datagram.clone()));
-        assert_ne!(cipher.encrypt(&datagram).unwrap(), encrypted, "each has a nonce of its own");
+        assert_ne!(cipher.encrypt(&datagram).unwrap(), encrypted, "each encryption uses a new nonce");
         for other in [Cipher::new("orders", None), Cipher::new("others", Some(&secret))] {
             assert_eq!(other.decrypt(&encrypted), None);
         }

@@ -68,13 +68,13 @@ impl DiscoveryConfig {
         self.check()?;
         let seeds = addresses::seeds(seeds)?;
         let listen: Address = listen.to_string().parse()?;
-        let unbound = |error| {
+        let bind_error = |error| {
             DiscoveryError(format!(
                 "cannot receive datagrams at {listen}: {error}; check whether another process uses the port"
             ))
         };
-        let socket = UdpSocket::bind(listen.to_string()).await.map_err(unbound)?;
-        let local = socket.local_addr().map_err(unbound)?;
+        let socket = UdpSocket::bind(listen.to_string()).await.map_err(bind_error)?;
+        let local = socket.local_addr().map_err(bind_error)?;
         let (endpoint, address) =
             addresses::advertised_address(local, self.advertised.as_deref(), &seeds).await?;
         if self.secret.is_none() && !(endpoint.ip().is_loopback() && local.ip().is_loopback()) {
@@ -236,7 +236,7 @@ mod tests {
             Task::new(node.of_any_engine(), machines, commands, policy).run(request_receiver, assigned),
         );
         let ended = timeout(Duration::from_secs(60), node.run_until(std::future::pending::<()>())).await;
-        let cause = ended.expect("the node ends").unwrap_err().to_string();
+        let cause = ended.expect("the node stops").unwrap_err().to_string();
         assert!(cause.contains("discovery") && cause.contains("on purpose"), "{cause}");
     }
 }

@@ -50,11 +50,11 @@ pub(crate) struct Driver {
     file: Arc<StateFile>,
     saved: State,
     /// The time of the last failed save.
-    unsaved_at: Option<Instant>,
+    save_failed_at: Option<Instant>,
     pub(crate) assigned: watch::Sender<AssignmentState>,
     pub(crate) machines: watch::Sender<Vec<Machine>>,
     /// The channel for join requests to the local node's autopilot.
-    member: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
+    join_requests: Option<mpsc::Sender<(SocketAddr, JoinRequest)>>,
     has_left: bool,
     /// The source of the last datagram that could not be decrypted.
     rejected_sender: Option<SocketAddr>,
@@ -72,8 +72,8 @@ impl Driver {
             socket,
             cipher,
             file: Arc::new(file),
-            unsaved_at: None,
-            member: None,
+            save_failed_at: None,
+            join_requests: None,
             has_left: false,
             rejected_sender: None,
             began: Instant::now(),
@@ -121,14 +121,14 @@ impl Driver {
         self.machines.send_replace(self.agent.gossip().machines());
     }
 
-    fn receive(&mut self, from: SocketAddr, sealed: &[u8]) {
+    fn receive(&mut self, from: SocketAddr, ciphertext: &[u8]) {
         // A socket bound to `[::]` reports IPv4 senders as IPv4-mapped IPv6 addresses.
         let from = if from.ip().to_canonical().is_ipv4() {
             (from.ip().to_canonical(), from.port()).into()
         } else {
             from
         };
-        match self.cipher.decrypt(sealed) {
+        match self.cipher.decrypt(ciphertext) {
             Some(datagram) => self.agent.receive(self.began.elapsed(), from, datagram),
             None => self.rejected_sender = Some(from),
         }
@@ -137,7 +137,7 @@ impl Driver {
     async fn execute(&mut self, command: Command) {
         match command {
             Command::Seed { seed, addresses } => self.agent.resolve_seed(seed, addresses),
-            Command::Follow(member) => self.member = Some(member),
+            Command::Follow(join_requests) => self.join_requests = Some(join_requests),
             Command::Respond { to, machine, outcome } => self.agent.respond(to, machine, outcome),
             Command::Presence { .. } if self.has_left => {}
             Command::Presence { presence, reaches_quorum } => {
@@ -172,7 +172,7 @@ impl Driver {
     /// so an assigned machine continues if saving fails, for example on a full disk.
     async fn save(&mut self) -> Result<(), DiscoveryError> {
         if *self.agent.state() == self.saved
-            || self.unsaved_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL)
+            || self.save_failed_at.is_some_and(|at| at.elapsed() < RETRY_INTERVAL)
         {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl Driver {
         let saved = spawn_blocking(move || file.save(&state)).await;
         match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
             Ok(()) => {
-                (self.saved, self.unsaved_at) = (self.agent.state().clone(), None);
+                (self.saved, self.save_failed_at) = (self.agent.state().clone(), None);
                 self.assigned.send_modify(|assigned| *assigned = Ok(self.agent.is_assigned()));
             }
             Err(error) => {
@@ -188,7 +188,7 @@ impl Driver {
                 if *self.assigned.borrow() != Ok(true) {
                     return Err(error);
                 }
-                if self.unsaved_at.replace(Instant::now()).is_none() {
+                if self.save_failed_at.replace(Instant::now()).is_none() {
                     tracing::warn!("the addresses of the members are not saved: {error}");
                 }
             }
@@ -199,15 +199,19 @@ impl Driver {
     async fn send(&mut self) {
         for (from, request) in self.agent.take_requests() {
             let machine = request.machine;
-            if self.member.as_ref().is_none_or(|member| member.try_send((from, request)).is_err()) {
+            if self
+                .join_requests
+                .as_ref()
+                .is_none_or(|join_requests| join_requests.try_send((from, request)).is_err())
+            {
                 let reason = "the contacted member is not ready".to_owned();
                 self.agent.respond(from, machine, JoinOutcome::NotYet(reason));
             }
         }
         for (to, datagram) in self.agent.take_outbox() {
-            if let Some(sealed) = self.cipher.encrypt(&datagram) {
+            if let Some(ciphertext) = self.cipher.encrypt(&datagram) {
                 // Errors are ignored, because the protocols retransmit.
-                let _ = self.socket.send_to(&sealed, to).await;
+                let _ = self.socket.send_to(&ciphertext, to).await;
             }
         }
     }

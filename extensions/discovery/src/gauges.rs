@@ -49,8 +49,8 @@ pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
     let mut text = String::new();
     for Gauge { name, help, label, samples } in gauges(machines) {
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
-        for (of, value) in samples {
-            let _ = writeln!(text, "{name}{{cluster=\"{cluster}\",{label}=\"{of}\"}} {value}");
+        for (label_value, value) in samples {
+            let _ = writeln!(text, "{name}{{cluster=\"{cluster}\",{label}=\"{label_value}\"}} {value}");
         }
     }
     text
@@ -61,8 +61,8 @@ pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
 pub(crate) fn record(cluster: &str, machines: &[Machine]) {
     for Gauge { name, help, label, samples } in gauges(machines) {
         metrics::describe_gauge!(name, help);
-        for (of, value) in samples {
-            metrics::gauge!(name, "cluster" => cluster.to_owned(), label => of).set(value);
+        for (label_value, value) in samples {
+            metrics::gauge!(name, "cluster" => cluster.to_owned(), label => label_value).set(value);
         }
     }
 }

@@ -21,16 +21,18 @@ use crate::version_vector::VersionVector;
 
 /// A gossip message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Rumour {
+#[serde(rename = "Rumour")]
+pub(crate) enum GossipMessage {
     /// A SWIM message in foca's encoding.
     Swim(Vec<u8>),
     /// A digest of the versions of the records that the sender disseminates. A receiver with a different digest responds with `Versions`.
     Digest(u32),
-    /// The sender's version vector. The receiver sends the records that the sender lacks. Unless `is_answer` is set, a receiver that lacks
+    /// The sender's version vector. The receiver sends the records that the sender lacks. Unless `is_response` is set, a receiver that lacks
     /// records also responds with its own vector.
     Versions {
         versions: VersionVector,
-        is_answer: bool,
+        #[serde(rename = "is_answer")]
+        is_response: bool,
     },
     Records(Vec<Record>),
     /// Notifies the receiver that the sender has marked this incarnation of the receiver as dead.
@@ -73,14 +75,14 @@ pub(crate) struct Gossip {
     supersede_at: Duration,
     /// True once an error about a second cluster with the same name was logged.
     has_logged_other_cluster: bool,
-    exchange: Duration,
+    exchange_at: Duration,
     rng: StdRng,
     now: Duration,
-    outbox: Vec<(SocketAddr, Rumour)>,
+    outbox: Vec<(SocketAddr, GossipMessage)>,
 }
 
 /// Returns the time for which `record` is still disseminated after its machine falls silent.
-const fn spread_for(record: &Record) -> Duration {
+const fn dissemination_time(record: &Record) -> Duration {
     if record.has_left { LEFT_SPREAD_MAX } else { SUSPICION_TIMEOUT }
 }
 
@@ -101,7 +103,7 @@ impl Gossip {
             clone_start: None,
             supersede_at: Duration::ZERO,
             has_logged_other_cluster: false,
-            exchange: Duration::ZERO,
+            exchange_at: Duration::ZERO,
             rng,
             now: Duration::ZERO,
             outbox: Vec::new(),
@@ -159,7 +161,7 @@ impl Gossip {
 
     /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
-        self.timers.keys().next().map_or(self.exchange, |(at, _)| self.exchange.min(*at))
+        self.timers.keys().next().map_or(self.exchange_at, |(at, _)| self.exchange_at.min(*at))
     }
 
     pub(crate) fn advance(&mut self, now: Duration) {
@@ -168,14 +170,14 @@ impl Gossip {
             let Some((_, timer)) = self.timers.pop_first() else { break };
             self.with_swim(|swim, runtime| swim.handle_timer(timer, runtime));
         }
-        if now >= self.exchange {
-            self.exchange = now + EXCHANGE_INTERVAL;
+        if now >= self.exchange_at {
+            self.exchange_at = now + EXCHANGE_INTERVAL;
             self.handle_silent_machines();
             let others: Vec<SocketAddr> =
                 self.swim.iter_members().map(|member| member.id().endpoint).collect();
             if !others.is_empty() {
-                let with = others[self.rng.random_range(0..others.len())];
-                self.outbox.push((with, Rumour::Digest(self.digest())));
+                let partner = others[self.rng.random_range(0..others.len())];
+                self.outbox.push((partner, GossipMessage::Digest(self.digest())));
             }
         }
     }
@@ -184,7 +186,7 @@ impl Gossip {
     fn handle_silent_machines(&mut self) {
         let now = self.now;
         let is_replaced = |old: &Record| {
-            self.silence(old.machine) >= 2 * spread_for(old) + TOMBSTONE_RETENTION
+            self.silence(old.machine) >= 2 * dissemination_time(old) + TOMBSTONE_RETENTION
                 && self
                     .records
                     .iter()
@@ -211,52 +213,53 @@ impl Gossip {
     }
 
     /// Returns true if `record` is still disseminated. Records of dead machines are not, because a machine that dropped them would relearn them.
-    fn spreads(&self, record: &Record) -> bool {
-        self.silence(record.machine) < spread_for(record)
+    fn is_disseminated(&self, record: &Record) -> bool {
+        self.silence(record.machine) < dissemination_time(record)
     }
 
     fn digest(&self) -> u32 {
-        let spread = self.records.iter().filter(|record| self.spreads(record));
+        let spread = self.records.iter().filter(|record| self.is_disseminated(record));
         spread.map(|record| (record.machine, record.version)).collect::<VersionVector>().digest()
     }
 
-    fn versions(&self, is_answer: bool) -> Rumour {
-        Rumour::Versions { versions: self.records.versions(), is_answer }
+    fn versions(&self, is_response: bool) -> GossipMessage {
+        GossipMessage::Versions { versions: self.records.versions(), is_response }
     }
 
-    pub(crate) fn receive(&mut self, now: Duration, from: SocketAddr, rumour: Rumour) {
+    pub(crate) fn receive(&mut self, now: Duration, from: SocketAddr, message: GossipMessage) {
         self.now = now;
-        match rumour {
-            Rumour::Swim(bytes) => {
+        match message {
+            GossipMessage::Swim(bytes) => {
                 self.with_swim(|swim, runtime| swim.handle_data(&bytes, runtime));
                 self.notify_if_dead(from);
             }
-            Rumour::TakenForDead(peer) => {
+            GossipMessage::TakenForDead(peer) => {
                 if *self.peer() == peer
                     && let Some(renewed) = foca::Identity::renew(&peer)
                 {
                     self.with_swim(|swim, runtime| swim.change_identity(renewed, runtime));
                 }
             }
-            Rumour::Digest(digest) => {
+            GossipMessage::Digest(digest) => {
                 if digest != self.digest() {
                     self.outbox.push((from, self.versions(false)));
                 }
             }
-            Rumour::Versions { versions, is_answer } => {
-                let newer = self.records.newer_than(&versions).filter(|record| self.spreads(record));
+            GossipMessage::Versions { versions, is_response } => {
+                let newer = self.records.newer_than(&versions).filter(|record| self.is_disseminated(record));
                 let newer: Vec<Record> = newer.take(EXCHANGED_MAX).cloned().collect();
-                self.outbox
-                    .extend(newer.chunks(RECORDS_MAX).map(|some| (from, Rumour::Records(some.to_vec()))));
+                self.outbox.extend(
+                    newer.chunks(RECORDS_MAX).map(|some| (from, GossipMessage::Records(some.to_vec()))),
+                );
                 let lacks_nothing = matches!(
                     self.records.versions().partial_cmp(&versions),
                     Some(Ordering::Equal | Ordering::Greater)
                 );
-                if !is_answer && !lacks_nothing {
+                if !is_response && !lacks_nothing {
                     self.outbox.push((from, self.versions(true)));
                 }
             }
-            Rumour::Records(records) => self.merge_records(records),
+            GossipMessage::Records(records) => self.merge_records(records),
         }
     }
 
@@ -279,7 +282,7 @@ impl Gossip {
             } else {
                 if self.is_foreign(&record) && !std::mem::replace(&mut self.has_logged_other_cluster, true) {
                     tracing::error!(
-                        "the machine at {} belongs to a second cluster of this name: stop the machines of the newer one, and remove their data",
+                        "the machine at {} belongs to a second cluster of this name: stop the machines of the newer cluster, and remove their data",
                         record.address
                     );
                 }
@@ -293,7 +296,10 @@ impl Gossip {
     }
 
     fn is_foreign(&self, record: &Record) -> bool {
-        record.cluster.zip(self.cluster).is_some_and(|(theirs, ours)| theirs != ours)
+        record
+            .cluster
+            .zip(self.cluster)
+            .is_some_and(|(their_cluster, our_cluster)| their_cluster != our_cluster)
     }
 
     fn mark_silent(&mut self, machine: MachineId, since: Duration) {
@@ -313,7 +319,7 @@ impl Gossip {
             tracing::debug!("gossip: {error}");
         }
         while let Some((to, bytes)) = runtime.to_send() {
-            self.outbox.push((to.endpoint, Rumour::Swim(bytes.to_vec())));
+            self.outbox.push((to.endpoint, GossipMessage::Swim(bytes.to_vec())));
         }
         while let Some((after, timer)) = runtime.to_schedule() {
             self.timers_set += 1;
@@ -335,7 +341,7 @@ impl Gossip {
     /// Sends this machine's record to all machines immediately, because the process may exit before the next exchange.
     pub(crate) fn broadcast(&mut self) {
         let others = self.swim.iter_members().map(|member| member.id().endpoint);
-        self.outbox.extend(others.map(|to| (to, Rumour::Records(vec![self.me.clone()]))));
+        self.outbox.extend(others.map(|to| (to, GossipMessage::Records(vec![self.me.clone()]))));
     }
 
     /// Sends `TakenForDead` if the machine at `endpoint` is marked as dead. SWIM ignores that machine until it takes a new incarnation.
@@ -343,7 +349,8 @@ impl Gossip {
         let known = || self.swim.iter_membership_state().filter(|member| member.id().endpoint == endpoint);
         // Several machines may have had this address. The receiver reacts only to its own identity.
         if known().all(|member| member.state() == State::Down) {
-            self.outbox.extend(known().map(|member| (endpoint, Rumour::TakenForDead(member.id().clone()))));
+            self.outbox
+                .extend(known().map(|member| (endpoint, GossipMessage::TakenForDead(member.id().clone()))));
         }
     }
 
@@ -352,12 +359,12 @@ impl Gossip {
     }
 
     /// Takes the messages to send.
-    pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, Rumour)> {
+    pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, GossipMessage)> {
         std::mem::take(&mut self.outbox)
     }
 
-    fn suspicion(&self, of: &Record) -> Option<Duration> {
-        Some(self.silence(of.machine)).filter(|silence| *silence >= SUSPICION_TIMEOUT && !of.has_left)
+    fn suspicion(&self, record: &Record) -> Option<Duration> {
+        Some(self.silence(record.machine)).filter(|silence| *silence >= SUSPICION_TIMEOUT && !record.has_left)
     }
 
     /// Returns the suspected machines.

@@ -61,9 +61,9 @@ impl Records {
         self.0.values().map(|record| (record.machine, record.version)).collect()
     }
 
-    /// Returns the records that are newer than their versions in `theirs`.
-    pub(crate) fn newer_than(&self, theirs: &VersionVector) -> impl Iterator<Item = &Record> {
-        self.0.values().filter(|record| record.version > theirs.get(record.machine))
+    /// Returns the records that are newer than their versions in `peer_versions`.
+    pub(crate) fn newer_than(&self, peer_versions: &VersionVector) -> impl Iterator<Item = &Record> {
+        self.0.values().filter(|record| record.version > peer_versions.get(record.machine))
     }
 }
 

@@ -24,8 +24,8 @@ impl Seeds {
 
     /// Records that `machine` has responded at the address `at`.
     pub(crate) fn record_response(&mut self, at: SocketAddr, machine: MachineId) {
-        let there = self.0.iter_mut().flatten().filter(|(address, _)| *address == at);
-        there.for_each(|(_, found)| *found = Some(machine));
+        let at_address = self.0.iter_mut().flatten().filter(|(address, _)| *address == at);
+        at_address.for_each(|(_, found)| *found = Some(machine));
     }
 
     /// Clears the machines that are not alive, and returns the addresses without a known machine.
@@ -39,11 +39,11 @@ impl Seeds {
             .collect()
     }
 
-    /// Returns the number of seeds that the set `has` covers, and the total number of seeds. A set covers a seed if it contains the machines at
+    /// Returns the number of seeds that the set `includes` covers, and the total number of seeds. A set covers a seed if it contains the machines at
     /// a majority of the seed's addresses. Any 2 sets that each cover a majority of the seeds therefore intersect.
-    pub(crate) fn covered(&self, has: impl Fn(MachineId) -> bool) -> (usize, usize) {
+    pub(crate) fn covered(&self, includes: impl Fn(MachineId) -> bool) -> (usize, usize) {
         let is_covered = |seed: &&Vec<(SocketAddr, Option<MachineId>)>| {
-            seed.iter().filter(|(_, machine)| machine.is_some_and(&has)).count() * 2 > seed.len()
+            seed.iter().filter(|(_, machine)| machine.is_some_and(&includes)).count() * 2 > seed.len()
         };
         (self.0.iter().filter(is_covered).count(), self.0.len())
     }

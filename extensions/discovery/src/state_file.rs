@@ -35,7 +35,10 @@ const NAME: &str = "discovery";
 
 /// The path of the state file, and the options for creating it.
 #[derive(Debug)]
-pub(crate) struct StateFile(PathBuf, fs::OpenOptions);
+pub(crate) struct StateFile {
+    path: PathBuf,
+    options: fs::OpenOptions,
+}
 
 impl StateFile {
     /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the file does not exist.
@@ -52,28 +55,28 @@ impl StateFile {
         options.write(true).create(true).truncate(true);
         builder.recursive(true).create(directory).map_err(failed)?;
         let state = match fs::read(&path) {
-            Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damaged(&path)))?),
+            Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damage_message(&path)))?),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(failed(error)),
         };
-        Ok((Self(path, options), state))
+        Ok((Self { path, options }, state))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// Replaces the file atomically, and returns once `state` is durable.
     pub(crate) fn save(&self, state: &State) -> io::Result<()> {
         let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
-        let new = self.0.with_extension("new");
-        let mut file = self.1.open(&new)?;
+        let temporary_path = self.path.with_extension("new");
+        let mut file = self.options.open(&temporary_path)?;
         file.write_all(HEADER)?;
         file.write_all(&crc32c::crc32c(&body).to_le_bytes())?;
         file.write_all(&body)?;
         file.sync_all()?;
-        fs::rename(&new, &self.0)?;
-        match self.0.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all()) {
+        fs::rename(&temporary_path, &self.path)?;
+        match self.path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all()) {
             // Some file systems cannot sync a directory.
             Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
             synced => synced,
@@ -86,7 +89,7 @@ fn decode(bytes: &[u8]) -> Option<State> {
     (crc32c::crc32c(body) == u32::from_le_bytes(*checksum)).then(|| postcard::from_bytes(body).ok())?
 }
 
-fn damaged(path: &Path) -> String {
+fn damage_message(path: &Path) -> String {
     format!(
         "{} is damaged, or of a newer version; if this machine has no log yet, remove the file; otherwise remove the whole directory, and the \
          machine joins as a new member",

@@ -34,8 +34,8 @@ impl foca::Identity for Peer {
 
     /// Returns the next incarnation, so that a machine that was declared dead rejoins immediately.
     fn renew(&self) -> Option<Self> {
-        let (start, returns) = self.incarnation;
-        Some(Self { incarnation: (start, returns.wrapping_add(1)), ..self.clone() })
+        let (start, rejoins) = self.incarnation;
+        Some(Self { incarnation: (start, rejoins.wrapping_add(1)), ..self.clone() })
     }
 
     fn addr(&self) -> MachineId {

@@ -52,12 +52,12 @@ impl Fixture {
         let seeds = [0, 1, 2].map(|seed| self.address(self.first_seed + seed));
         // Retry, because the sockets of a stopped machine close asynchronously.
         let start = async || self.config.clone().start("site", &seeds, &address, &directory).await.ok();
-        let discovery = eventually("its port", start).await;
+        let discovery = eventually("the machine's port", start).await;
         let assignment =
             timeout(TIMEOUT, discovery.assignment()).await.expect("the assignment timed out").unwrap();
         let is_own = |machine: &Machine| machine.node == Some(assignment.node) && machine.address == address;
         assert!(discovery.machines().iter().any(is_own), "`machines` lacks the assigned node");
-        let listener = eventually("its port", async || Tcp::listen(&address).await.ok()).await;
+        let listener = eventually("the machine's port", async || Tcp::listen(&address).await.ok()).await;
         // With `AcceptMoved`, a copied directory behaves like a whole-disk image, which the storage cannot detect.
         let log = FileLogConfig::default().segment_bytes(1 << 20).confirmed(RecoveryMode::AcceptMoved);
         let builder = Node::builder("site", assignment.node, assignment.members, Sum::default())
@@ -76,16 +76,16 @@ impl Fixture {
     }
 
     /// Starts a cluster of 3 machines, and increments its sum to 1.
-    async fn three(&self) -> [Running; 3] {
-        let three: [Running; 3] =
+    async fn start_three(&self) -> [Running; 3] {
+        let three_machines: [Running; 3] =
             tokio::join!(self.start("a", 0), self.start("b", 1), self.start("c", 2)).into();
-        for running in &three {
+        for running in &three_machines {
             running
                 .until("the cluster", |members| members.members().all(|it| members.address(it).is_some()))
                 .await;
         }
-        three[0].count_to(1).await;
-        three
+        three_machines[0].count_to(1).await;
+        three_machines
     }
 }
 
@@ -113,8 +113,10 @@ impl Running {
     }
 
     async fn wait_for_warning(&self, words: &str) -> String {
-        eventually(words, async || self.node.status().notes.into_iter().find(|note| note.contains(words)))
-            .await
+        eventually(words, async || {
+            self.node.status().notes.into_iter().find(|warning| warning.contains(words))
+        })
+        .await
     }
 
     async fn stop(self) {
@@ -145,12 +147,12 @@ async fn eventually<A>(what: &str, attempt: impl AsyncFn() -> Option<A>) -> A {
 #[tokio::test]
 async fn machines_joining_concurrently_get_distinct_node_ids() {
     let fixture = Fixture::new(None);
-    let three = fixture.three().await;
+    let three_machines = fixture.start_three().await;
     let more: [Running; 3] =
         tokio::join!(fixture.start("d", 3), fixture.start("e", 4), fixture.start("f", 5)).into();
     for (running, port) in more.iter().zip(3..) {
         assert!(running.sum().await >= 1);
-        let members = eventually("the members", async || three[0].node.members().await.ok()).await;
+        let members = eventually("the members", async || three_machines[0].node.members().await.ok()).await;
         assert_eq!(members.address(running.id()), Some(&*fixture.address(port)));
         assert_eq!((members.voters().len(), members.learners().len()), (3, 3));
     }
@@ -159,14 +161,17 @@ async fn machines_joining_concurrently_get_distinct_node_ids() {
 #[tokio::test]
 async fn cluster_restarted_at_new_addresses_recovers() {
     let mut fixture = Fixture::new(None);
-    for running in fixture.three().await {
+    for running in fixture.start_three().await {
         running.stop().await;
     }
     fixture.first_seed = 3; // as if the seeds' DNS names had moved too
-    let three = [fixture.start("a", 3).await, fixture.start("b", 4).await, fixture.start("c", 5).await];
-    for (running, port) in three.iter().zip(3..) {
+    let three_machines =
+        [fixture.start("a", 3).await, fixture.start("b", 4).await, fixture.start("c", 5).await];
+    for (running, port) in three_machines.iter().zip(3..) {
         running
-            .until("its address", |members| members.address(running.id()) == Some(&fixture.address(port)))
+            .until("the machine's new address", |members| {
+                members.address(running.id()) == Some(&fixture.address(port))
+            })
             .await;
         assert!(running.sum().await >= 1);
     }
@@ -175,37 +180,44 @@ async fn cluster_restarted_at_new_addresses_recovers() {
 #[tokio::test]
 async fn machine_leaving_is_replaced_and_never_suspected() {
     let fixture = Fixture::new(None);
-    let mut three = fixture.three().await;
+    let mut three_machines = fixture.start_three().await;
     let standby = fixture.start("d", 3).await;
     assert!(standby.sum().await >= 1);
-    let leader = three[0].node.wait_for_leader().await.unwrap();
-    three.sort_by_key(|running| running.id() != leader);
-    let [leaver, stays, killed] = three;
+    let leader = three_machines[0].node.wait_for_leader().await.unwrap();
+    three_machines.sort_by_key(|running| running.id() != leader);
+    let [leaver, survivor, killed] = three_machines;
     let (left, dead) = (leaver.id(), killed.id());
     let has_left =
         async || leaver.discovery.leave(&leaver.node).await.ok().or(leaver.node.status().removed.map(drop));
-    eventually("its removal", has_left).await;
+    eventually("the leaver's removal", has_left).await;
     let sees_departure =
-        async || stays.discovery.machines().iter().find(|machine| machine.has_left).map(drop);
+        async || survivor.discovery.machines().iter().find(|machine| machine.has_left).map(drop);
     eventually("gossip about the departure", sees_departure).await;
     leaver.stop().await;
-    stays.until("the promotion", |members| members.is_voter(standby.id()) && !members.contains(left)).await;
+    survivor
+        .until("the promotion", |members| members.is_voter(standby.id()) && !members.contains(left))
+        .await;
 
     // This machine stops without leaving, so it must be suspected.
     killed.stop().await;
-    let note = format!("node {dead} at");
-    let is_noted = async || {
-        stays.node.status().notes.into_iter().find(|it| it.starts_with(&note) && it.contains("suspected"))
+    let warning = format!("node {dead} at");
+    let find_warning = async || {
+        survivor
+            .node
+            .status()
+            .notes
+            .into_iter()
+            .find(|it| it.starts_with(&warning) && it.contains("suspected"))
     };
-    eventually("the warning", is_noted).await;
+    eventually("the warning", find_warning).await;
     let is_long_silent =
         |it: &Machine| it.node == Some(dead) && it.suspected_for > Some(Duration::from_secs(3));
     let suspected =
-        async || Some(stays.discovery.machines()).filter(|machines| machines.iter().any(is_long_silent));
+        async || Some(survivor.discovery.machines()).filter(|machines| machines.iter().any(is_long_silent));
     let machines = eventually("the suspicion", suspected).await;
-    let of = |node| machines.iter().find(|machine| machine.node == Some(node)).unwrap();
-    assert!(of(left).has_left && of(left).suspected_for.is_none(), "{machines:?}");
-    let metrics = stays.discovery.metrics_text();
+    let machine_of = |node| machines.iter().find(|machine| machine.node == Some(node)).unwrap();
+    assert!(machine_of(left).has_left && machine_of(left).suspected_for.is_none(), "{machines:?}");
+    let metrics = survivor.discovery.metrics_text();
     assert!(metrics.contains("quorate_discovery_machines{cluster=\"site\",state=\"left\"} 1\n"), "{metrics}");
     let seconds = |node| {
         let series = format!("quorate_discovery_suspected_seconds{{cluster=\"site\",peer=\"{node}\"}} ");
@@ -217,12 +229,12 @@ async fn machine_leaving_is_replaced_and_never_suspected() {
 #[tokio::test]
 async fn replaced_machine_returns_as_standby() {
     let fixture = Fixture::new(Some(Duration::from_secs(10)));
-    let [first, _second, third] = fixture.three().await;
+    let [first, _second, third] = fixture.start_three().await;
     let (standby, dead) = (fixture.start("d", 3).await, third.id());
     third.stop().await;
     first.until("the replacement", |members| members.is_voter(standby.id()) && !members.contains(dead)).await;
     let third = fixture.start("c", 2).await;
-    first.until("its return", |members| members.learners() == [dead]).await;
+    first.until("the replaced machine's return", |members| members.learners() == [dead]).await;
     first.count_to(3).await;
     assert!(third.sum().await >= 3);
 }
@@ -230,22 +242,25 @@ async fn replaced_machine_returns_as_standby() {
 #[tokio::test]
 async fn wiped_machine_becomes_new_voter() {
     let fixture = Fixture::new(Some(Duration::from_secs(10)));
-    let [first, _second, third] = fixture.three().await;
+    let [first, _second, third] = fixture.start_three().await;
     third.stop().await;
     let wiped = fixture.start("empty", 2).await;
     assert!(wiped.sum().await >= 1);
     first
-        .until("its promotion", |members| members.is_voter(wiped.id()) && members.members().count() == 3)
+        .until("the wiped machine's promotion", |members| {
+            members.is_voter(wiped.id()) && members.members().count() == 3
+        })
         .await;
 }
 
 #[tokio::test]
 async fn discovery_dropped_adds_warning_to_node_status() {
     let fixture = Fixture::new(None);
-    let [Running { discovery, node }, _second, _third] = fixture.three().await;
+    let [Running { discovery, node }, _second, _third] = fixture.start_three().await;
     drop(discovery);
-    let noted = async || node.status().notes.into_iter().find(|note| note.starts_with("discovery has ended"));
-    eventually("the warning", noted).await;
+    let find_warning =
+        async || node.status().notes.into_iter().find(|warning| warning.starts_with("discovery has ended"));
+    eventually("the warning", find_warning).await;
 }
 
 #[tokio::test]
@@ -271,7 +286,7 @@ async fn start_with_invalid_option_or_directory_names_it_in_error() {
 #[tokio::test]
 async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
     let fixture = Fixture::new(None);
-    let [first, _second, third] = fixture.three().await;
+    let [first, _second, third] = fixture.start_three().await;
     third.stop().await;
     fixture.take_image("c");
     let original = fixture.start("c", 2).await;
@@ -280,9 +295,9 @@ async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
     fixture.start("image", 3).await.stop().await;
     let clone = fixture.start("image", 3).await;
     for running in [&first, &clone] {
-        let note = running.wait_for_warning("which runs on a copy of its disk").await;
-        assert!(note.contains(&format!("the member runs at {}", fixture.address(2))), "{note}");
-        assert!(note.contains(&format!("stop the process at {}", fixture.address(3))), "{note}");
+        let warning = running.wait_for_warning("which runs on a copy of its disk").await;
+        assert!(warning.contains(&format!("the member runs at {}", fixture.address(2))), "{warning}");
+        assert!(warning.contains(&format!("stop the process at {}", fixture.address(3))), "{warning}");
     }
     let why = clone.node.status().why_no_leader().unwrap();
     assert!(why.starts_with("two processes call themselves"), "{why}");
@@ -301,7 +316,7 @@ async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
 async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
     let mut fixture = Fixture::new(None);
     fixture.config = fixture.config.follow_moves(false);
-    let [first, second, third] = fixture.three().await;
+    let [first, second, third] = fixture.start_three().await;
     third.stop().await;
     fixture.take_image("c");
     let third = fixture.start("c", 2).await;
@@ -311,8 +326,8 @@ async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
 
     let image = fixture.start("image", 3).await;
     let second = fixture.start("b", 1).await;
-    let note = second.wait_for_warning("discovery follows no moves").await;
-    assert!(note.contains(&format!("quorate address {} {}", image.id(), fixture.address(3))), "{note}");
+    let warning = second.wait_for_warning("discovery follows no moves").await;
+    assert!(warning.contains(&format!("quorate address {} {}", image.id(), fixture.address(3))), "{warning}");
     let reads =
         [&second, &image].map(|running| timeout(Duration::from_secs(5), running.node.read(|sum| sum.0)));
     let [one, other] = reads;

@@ -20,7 +20,7 @@ options! {
         founding_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
         /// Maximum number of moves that this host drives concurrently. Splits have a separate limit of the same size.
         changes_max: usize = [4] in [1 ..= 1024],
-        /// Maximum bytes per chunk when a split transfers its upper half. Lowered if the new group's command size limit requires it.
+        /// Maximum bytes per chunk when a split transfers the keys above the split key. Lowered if the new group's command size limit requires it.
         piece_bytes_max: usize = [256 KiB] in [1 ..= 32 MiB],
         /// Maximum bytes of other hosts' requests in flight on this host. Further requests are rejected, and their routers retry them.
         served_bytes_max: usize = [64 MiB] in [1 ..],

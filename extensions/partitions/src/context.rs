@@ -86,11 +86,11 @@ impl<S: Partition> HostContext<S> {
         group: GroupId,
         holds: fn(Presence) -> bool,
     ) -> Vec<NodeId> {
-        let answers = join_all(hosts.iter().map(|host| self.presence_at(*host, group))).await;
+        let presences = join_all(hosts.iter().map(|host| self.presence_at(*host, group))).await;
         hosts
             .iter()
-            .zip(answers)
-            .filter_map(|(host, answer)| answer.is_some_and(holds).then_some(*host))
+            .zip(presences)
+            .filter_map(|(host, presence)| presence.is_some_and(holds).then_some(*host))
             .collect()
     }
 
@@ -100,10 +100,11 @@ impl<S: Partition> HostContext<S> {
         group: GroupId,
         request: R,
     ) -> Result<Reply<R::Output>, Error> {
-        let lacks = |what| Error::unavailable(format!("host {} has no {what} of group {group}", self.id));
-        let replica = self.replica(group).ok_or_else(|| lacks("replica"))?;
+        let unavailable_error =
+            |what| Error::unavailable(format!("host {} has no {what} of group {group}", self.id));
+        let replica = self.replica(group).ok_or_else(|| unavailable_error("replica"))?;
         if request.needs_leader() && replica.known_leader().is_none() {
-            return Err(lacks("leader"));
+            return Err(unavailable_error("leader"));
         }
         request.execute(&replica).await
     }

@@ -8,9 +8,9 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// The keys belong to several partitions, or to both halves of a split; [`map`](crate::Partitions::map) already reflects this.
+    /// The keys belong to several partitions, or to both sides of a split in progress; [`map`](crate::Partitions::map) already reflects this.
     /// **The request had no effect.**
-    #[error("the keys are no longer together, group them again; it did not happen")]
+    #[error("the keys are no longer in the same partition, group them again; it did not happen")]
     Apart,
     /// The request cannot be served now. Where retries can help, it was retried until its timeout. **The request had no effect.**
     #[error("{reason}; it did not happen, try again")]
@@ -31,7 +31,7 @@ pub enum Error {
         reason: String,
     },
     /// A change is recorded in the map, but did not complete before the caller's timeout. **The change continues.**
-    #[error("{reason}; it goes on, look at the map")]
+    #[error("{reason}; the change continues, check its progress in the map")]
     Unfinished {
         /// The incomplete change.
         reason: String,
@@ -76,15 +76,15 @@ impl Error {
 /// Converts a replica's error. A fault of one replica becomes `Unavailable`, because another replica may serve the request.
 impl From<consensus_api::Error> for Error {
     fn from(error: consensus_api::Error) -> Self {
-        use consensus_api::Error as Of;
+        use consensus_api::Error as NodeError;
         match error {
-            Of::OutcomeUnknown { reason } => Self::unknown(reason),
-            Of::Refused { reason } => Self::Refused { reason },
-            Of::TooLarge { bytes, bytes_max } => Self::too_large(bytes, bytes_max),
-            Of::NoLeader { .. } => Self::unavailable("no leader could be reached"),
-            Of::Busy { .. } => Self::unavailable("the replica is busy"),
-            Of::StorageFull => Self::unavailable("the disk is full"),
-            Of::Stopped { cause } => Self::unavailable(format!("the replica has stopped: {cause}")),
+            NodeError::OutcomeUnknown { reason } => Self::unknown(reason),
+            NodeError::Refused { reason } => Self::Refused { reason },
+            NodeError::TooLarge { bytes, bytes_max } => Self::too_large(bytes, bytes_max),
+            NodeError::NoLeader { .. } => Self::unavailable("no leader could be reached"),
+            NodeError::Busy { .. } => Self::unavailable("the replica is busy"),
+            NodeError::StorageFull => Self::unavailable("the disk is full"),
+            NodeError::Stopped { cause } => Self::unavailable(format!("the replica has stopped: {cause}")),
             other if other.may_have_happened() => Self::unknown(other.to_string()),
             other => Self::refused(other.to_string()),
         }

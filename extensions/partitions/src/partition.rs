@@ -12,7 +12,7 @@ use consensus_api::Queryable;
 ///
 /// The state machine receives only commands and queries whose keys all belong to its partition at that position of the log.
 ///
-/// A half that was split off continues in another log. There, [`ApplyContext::index`](consensus_api::ApplyContext::index) restarts, and
+/// The state that `split_off` returns continues in another log. There, [`ApplyContext::index`](consensus_api::ApplyContext::index) restarts, and
 /// log time may be slightly behind. A state machine that needs monotonic numbers or times must store the highest value itself.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be partitioned",

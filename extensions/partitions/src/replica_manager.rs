@@ -69,7 +69,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
                 "the partitioning scheme of this host differs from the map's; the map's scheme is used"
             );
         }
-        context.rpc.begin(Incarnation(entry.0));
+        context.rpc.set_incarnation(Incarnation(entry.0));
         context.latest.wake();
         Ok(())
     }
@@ -87,9 +87,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> ReplicaManager<S, D, E> {
                 tokio::task::yield_now().await;
             }
         }
-        let is_listed = |group: GroupId| map.placement(group).is_some_and(|listed| listed.has_replica_on(me));
+        let is_assigned =
+            |group: GroupId| map.placement(group).is_some_and(|placement| placement.has_replica_on(me));
         for group in
-            self.host.groups().into_iter().filter(|group| map.has_numbered(*group) && !is_listed(*group))
+            self.host.groups().into_iter().filter(|group| map.has_allocated(*group) && !is_assigned(*group))
         {
             let replica = self.context.replicas_mut().remove(&group);
             failures.extend(self.host.remove(group).await.err().map(|error| (group, error.to_string())));

@@ -49,7 +49,7 @@ impl<S: Partition> Router<S> {
             let error = match self.attempt::<R>(&map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
                 Ok(_) => Error::unavailable("the partition is being bootstrapped or split"),
-                Err(error) if may_be_repeated(&error) => error,
+                Err(error) if is_retryable(&error) => error,
                 Err(error) => return Err(error),
             };
             Box::pin(self.wait_for_newer(&map, backoff, deadline)).await?;
@@ -66,7 +66,7 @@ impl<S: Partition> Router<S> {
         if !request.is_within(&partition.span) {
             return Err(Error::Apart);
         }
-        let reply = self.ask(map, partition.group, request, bytes, deadline).await?;
+        let reply = self.send_to_group(map, partition.group, request, bytes, deadline).await?;
         let split = partition.split.as_ref().filter(|_| matches!(reply, Reply::Elsewhere));
         let Some((new_group, (lower, upper))) =
             split.and_then(|it| Some((it.group, partition.span.cut(&it.at)?)))
@@ -75,15 +75,15 @@ impl<S: Partition> Router<S> {
         };
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         if request.is_within(&upper) {
-            // The new group of a split serves as soon as it has the upper half, before the map records that.
-            return Box::pin(self.ask(map, new_group, request, bytes, deadline)).await;
+            // The new group of a split serves as soon as it has the upper half of the range, before the map records that.
+            return Box::pin(self.send_to_group(map, new_group, request, bytes, deadline)).await;
         }
-        // The old group has sealed the upper half, so no group accepts a command for both halves any more.
+        // The old group has stopped serving the upper half, so no group accepts a command for both halves any more.
         if R::IS_COMMAND && !request.is_within(&lower) { Err(Error::Apart) } else { Ok(reply) }
     }
 
     /// Tries the replicas of `group` in order, until a replica serves the request. `bytes` is the encoding of `request`.
-    pub(crate) async fn ask<R: Request<S>>(
+    pub(crate) async fn send_to_group<R: Request<S>>(
         &self,
         map: &Map,
         group: GroupId,
@@ -96,23 +96,23 @@ impl<S: Partition> Router<S> {
         let Some(placement) = placement else { return Ok(Reply::Elsewhere) };
         // A replica that serves a stale read may lag too far to know that its group has opened.
         let is_stale = !request.needs_leader();
-        let asks_next = move |outcome: &Attempt<R::Output>| match outcome {
+        let should_try_next = move |outcome: &Attempt<R::Output>| match outcome {
             Ok(reply) => is_stale && matches!(reply, Reply::Elsewhere),
             Err(error) => matches!(error, Error::Unavailable { .. }),
         };
         let mut outcome = Ok(Reply::Elsewhere);
         if placement.is_settled_on(context.id) {
             outcome = context.execute(group, request).await;
-            if !asks_next(&outcome) {
+            if !should_try_next(&outcome) {
                 return outcome;
             }
         }
-        for host in self.others(group, placement) {
+        for host in self.candidate_hosts(group, placement) {
             if context.clock.now() >= deadline {
                 break;
             }
-            outcome = Box::pin(self.ask_host::<R>(host, group, bytes, deadline)).await;
-            if !asks_next(&outcome) {
+            outcome = Box::pin(self.send_to_host::<R>(host, group, bytes, deadline)).await;
+            if !should_try_next(&outcome) {
                 break;
             }
         }
@@ -120,7 +120,7 @@ impl<S: Partition> Router<S> {
     }
 
     /// Returns the hosts to try, best first. Includes this host only while its replica is joining or leaving.
-    fn others(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
+    fn candidate_hosts(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
         let context = &*self.context;
         let leader = context.leader_of(group).or_else(|| self.leaders().get(&group).copied());
         let others =
@@ -138,7 +138,7 @@ impl<S: Partition> Router<S> {
         others
     }
 
-    async fn ask_host<R: Request<S>>(
+    async fn send_to_host<R: Request<S>>(
         &self,
         host: NodeId,
         group: GroupId,
@@ -155,17 +155,17 @@ impl<S: Partition> Router<S> {
             Some(incarnation) => incarnation,
             None => rpc.probe(host, group).await?.0,
         };
-        let answer = if R::IS_COMMAND {
+        let response = if R::IS_COMMAND {
             rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
         } else {
             let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
-            let answer = unless(self.wait_until_unreachable(host, group), call).await;
-            answer.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer answers"))))?
+            let response = unless(self.wait_until_unreachable(host, group), call).await;
+            response.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer answers"))))?
         };
-        if let Some(leader) = answer.leader {
+        if let Some(leader) = response.leader {
             self.leaders().insert(group, leader);
         }
-        Reply::decode(answer.outcome?).map_err(|error| {
+        Reply::decode(response.outcome?).map_err(|error| {
             Error::undeliverable(R::IS_COMMAND, format!("the answer of host {host} does not decode: {error}"))
         })
     }
@@ -196,8 +196,8 @@ impl<S: Partition> Router<S> {
         let Some(host) = fetches.checked_rem(others.len()).map(|index| others[index]) else { return };
         let (kind, deadline) =
             (Kind::Map { newer_than: map.epoch() }, context.after(context.config.probe_timeout));
-        if let Ok(answer) = context.rpc.call(host, kind, Bytes::new(), deadline).await
-            && let Ok(Ok(Some(newer))) = answer.outcome.map(Option::<Map>::decode)
+        if let Ok(response) = context.rpc.call(host, kind, Bytes::new(), deadline).await
+            && let Ok(Ok(Some(newer))) = response.outcome.map(Option::<Map>::decode)
         {
             context.latest.offer(Arc::new(newer));
         }
@@ -208,7 +208,7 @@ impl<S: Partition> Router<S> {
     }
 }
 
-fn may_be_repeated(error: &Error) -> bool {
+fn is_retryable(error: &Error) -> bool {
     if mutated("router/unknown-outcome-repeated") {
         return matches!(error, Error::Unavailable { .. } | Error::OutcomeUnknown { .. });
     }

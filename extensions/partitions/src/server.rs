@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::partition::Partition;
-use crate::rpc::Answer;
+use crate::rpc::Response;
 use crate::rpc::dedup::{Admission, DedupTable};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::shard::request::{Request, ShardCommand, ShardQuery, encode_with_header};
@@ -34,13 +34,13 @@ struct Call {
 }
 
 /// A completed call, its share of `served_bytes_max`, and its outcome.
-type Ended = (Call, usize, Result<Bytes, Error>);
+type CompletedCall = (Call, usize, Result<Bytes, Error>);
 
 /// The RPC server of a host.
 pub(crate) struct Server<S: Partition> {
     context: Arc<HostContext<S>>,
     dedup: DedupTable,
-    running: FuturesUnordered<BoxFuture<'static, Ended>>,
+    running: FuturesUnordered<BoxFuture<'static, CompletedCall>>,
     running_bytes: usize,
 }
 
@@ -54,16 +54,16 @@ impl<S: Partition> Server<S> {
             poll_fn(|cx| {
                 while let Poll::Ready(Some((call, bytes, outcome))) = self.running.poll_next_unpin(cx) {
                     self.running_bytes -= bytes;
-                    self.answer(call, outcome);
+                    self.respond(call, outcome);
                 }
-                self.context.rpc.poll_arrival(cx).map(|arrival| self.take(arrival))
+                self.context.rpc.poll_arrival(cx).map(|arrival| self.handle_event(arrival))
             })
             .await;
             tokio::task::coop::consume_budget().await;
         }
     }
 
-    fn take(&mut self, arrival: TransportEvent) {
+    fn handle_event(&mut self, arrival: TransportEvent) {
         let (TransportEvent::Frame { from, frame }, Some(incarnation)) =
             (arrival, self.context.rpc.incarnation())
         else {
@@ -73,9 +73,9 @@ impl<S: Partition> Server<S> {
             Some(Head::Call { id, floor, kind }) => {
                 self.serve(Call { from, id, kind, incarnation }, floor, frame.body);
             }
-            Some(Head::Answer { id, incarnation, leader, outcome }) => {
+            Some(Head::Response { id, incarnation, leader, outcome }) => {
                 let outcome = outcome.map(|()| frame.body);
-                self.context.rpc.answered(from, id, Answer { incarnation, leader, outcome });
+                self.context.rpc.deliver_response(from, id, Response { incarnation, leader, outcome });
             }
             None => tracing::debug!("host {from} has sent a frame that these partitions cannot read"),
         }
@@ -83,34 +83,34 @@ impl<S: Partition> Server<S> {
 
     fn serve(&mut self, call: Call, floor: u64, body: Bytes) {
         match call.kind {
-            Kind::Probe(group) => self.answer(call, encoded(&self.context.presence(group), false)),
+            Kind::Probe(group) => self.respond(call, encoded(&self.context.presence(group), false)),
             Kind::Map { newer_than } => {
                 let map = self.context.latest.get();
                 let newer = (map.epoch() > newer_than).then(|| Map::clone(&map));
-                self.answer(call, encoded(&newer, false));
+                self.respond(call, encoded(&newer, false));
             }
-            Kind::Query(group) => self.begin::<ShardQuery<S::Query>>(call, group, body),
+            Kind::Query(group) => self.start_request::<ShardQuery<S::Query>>(call, group, body),
             Kind::Command { group, to } => {
                 let mut is_for_this_incarnation = to == call.incarnation;
                 is_for_this_incarnation |= mutated("server/earlier-incarnation-forgotten");
                 if !is_for_this_incarnation {
                     // The earlier incarnation may have executed the same frame.
                     let reason = format!("host {} has restarted", self.context.id);
-                    return self.answer(call, Err(Error::unknown(reason)));
+                    return self.respond(call, Err(Error::unknown(reason)));
                 }
                 match self.dedup.admit(call.from, call.id, floor) {
-                    Admission::New => self.begin::<ShardCommand<S::Command>>(call, group, body),
-                    Admission::Answered(answer) => self.send(call, answer),
+                    Admission::New => self.start_request::<ShardCommand<S::Command>>(call, group, body),
+                    Admission::Cached(response) => self.send(call, response),
                     Admission::Ignored => {}
                 }
             }
         }
     }
 
-    fn begin<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
+    fn start_request<R: Request<S>>(&mut self, call: Call, group: GroupId, body: Bytes) {
         let (context, bytes) = (self.context.clone(), CALL_BYTES + body.len());
         if self.running_bytes > 0 && self.running_bytes + bytes > context.config.served_bytes_max {
-            return self.answer(call, Err(Error::unavailable(format!("host {} is busy", context.id))));
+            return self.respond(call, Err(Error::unavailable(format!("host {} is busy", context.id))));
         }
         let outcome = async move {
             let request = R::decode(body).map_err(Error::unreadable)?;
@@ -120,13 +120,13 @@ impl<S: Partition> Server<S> {
         self.running.push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
     }
 
-    fn answer(&mut self, call: Call, outcome: Result<Bytes, Error>) {
+    fn respond(&mut self, call: Call, outcome: Result<Bytes, Error>) {
         let Call { from, id, kind, incarnation } = call;
         let leader = match kind {
             Kind::Query(group) | Kind::Command { group, .. } => self.context.leader_of(group),
             Kind::Probe(_) | Kind::Map { .. } => None,
         };
-        let frame_of = |outcome, body| Head::Answer { id, incarnation, leader, outcome }.frame(body);
+        let frame_of = |outcome, body| Head::Response { id, incarnation, leader, outcome }.frame(body);
         let mut frame = match outcome {
             Ok(body) => frame_of(Ok(()), body),
             Err(error) => frame_of(Err(error), Bytes::new()),
@@ -137,19 +137,19 @@ impl<S: Partition> Server<S> {
             frame = frame_of(Err(Error::undeliverable(kind.is_command(), reason)), Bytes::new());
         }
         if kind.is_command() {
-            self.dedup.answered(from, id, &frame);
+            self.dedup.cache_response(from, id, &frame);
         }
         self.send(call, frame);
     }
 
-    fn send(&self, call: Call, answer: Frame) {
+    fn send(&self, call: Call, response: Frame) {
         // If the response is lost, the caller resends the call.
-        let _ = self.context.rpc.send(call.from, call.kind.lane(), answer);
+        let _ = self.context.rpc.send(call.from, call.kind.lane(), response);
     }
 }
 
-fn encoded(answer: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
+fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
     let what = if is_command { "the command was applied, but its response" } else { "the answer" };
     let unsendable = |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
-    encode_with_header(&[], answer).map_err(unsendable)
+    encode_with_header(&[], response).map_err(unsendable)
 }

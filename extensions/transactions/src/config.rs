@@ -40,13 +40,13 @@ impl TableConfig {
         let Self { request_deadline, lock_timeout, outcome_retention, .. } = self;
         if lock_timeout >= request_deadline {
             let problem = format!(
-                "is {lock_timeout:?}; it must be below request_deadline, or no request outlasts a lock"
+                "is {lock_timeout:?}; it must be below request_deadline, or requests time out before a lock does"
             );
             return Err(OptionError::new("lock_timeout", problem));
         }
         if outcome_retention <= request_deadline {
             let problem = format!(
-                "is {outcome_retention:?}; it must be above request_deadline, or names expire in use"
+                "is {outcome_retention:?}; it must be above request_deadline, or transaction names expire while in use"
             );
             return Err(OptionError::new("outcome_retention", problem));
         }

@@ -47,7 +47,7 @@ pub enum Error {
     /// This host's wall clock, the transaction name or the read timestamp is ahead of a partition's time by more than
     /// [`clock_ahead_max`](crate::TableConfig::clock_ahead_max). With the clock-bound wait, also returned if a partition's time is ahead of
     /// this host's clock by more than that limit.
-    #[error("{0}; it did not happen, set the clock that it comes from")]
+    #[error("{0}; it did not happen, correct the clock that issued that time")]
     ClockAhead(ClockAhead),
     /// The table is configured for the [clock-bound wait](crate::TableConfig::clock_bound_wait), and this host's clock has no bound.
     #[error("this host's clock has no bound; it did not happen, check the time service or use another host")]
@@ -63,7 +63,9 @@ pub enum Error {
         oldest: HybridTime,
     },
     /// The transaction exceeds a limit.
-    #[error("a transaction may have at most {max} {unit}; it did not happen, make several of it")]
+    #[error(
+        "a transaction may have at most {max} {unit}; it did not happen, split it into several transactions"
+    )]
     TooLarge {
         /// The limit.
         max: usize,
@@ -85,7 +87,7 @@ pub enum Error {
         reason: String,
     },
     /// The partitions of this host were shut down.
-    #[error("this host has stopped; it did not happen, use another")]
+    #[error("this host has stopped; it did not happen, use another host")]
     Stopped,
 }
 
@@ -129,7 +131,7 @@ impl Error {
             Cause::Stopped => Self::Stopped,
             Cause::Refused { .. } => Self::Refused { reason: error.to_string() },
             Cause::Unavailable { reason } | Cause::OutcomeUnknown { reason } => Self::Unavailable { reason },
-            _ => Self::unavailable("it was split"),
+            _ => Self::unavailable("the partition was split"),
         }
     }
 }

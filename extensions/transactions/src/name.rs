@@ -14,7 +14,8 @@ use crate::time::HybridTime;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionName {
     /// Creation timestamp. The first field, so that names sort by age.
-    pub(crate) born: HybridTime,
+    #[serde(rename = "born")]
+    pub(crate) created_at: HybridTime,
     pub(crate) nonce: u64,
     /// The primary key: its partition decides the outcome. A key rather than a group, because partitions split.
     #[serde(rename = "home")]
@@ -23,7 +24,7 @@ pub struct TransactionName {
 
 impl fmt::Display for TransactionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:016x}@{}", self.born, self.nonce, self.primary.escape_ascii())
+        write!(f, "{}/{:016x}@{}", self.created_at, self.nonce, self.primary.escape_ascii())
     }
 }
 

@@ -1,4 +1,6 @@
 //! The messages between coordinators and tablets. Commands are stored in logs: add variants at the end, and change nothing else.
+//!
+//! A tablet is the state machine of a partition. A transaction's *primary* partition records its decision; the others are *secondaries*.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -79,7 +81,14 @@ pub(crate) enum Step {
     /// To a secondary: validates the reads, locks the read and written keys, and returns a timestamp above `after`.
     Prepare { attempt: Attempt, after: HybridTime, accesses: Vec<Access> },
     /// To the primary, once the keys in `prepared` are locked: validates and writes the primary's keys, and records the decision.
-    Commit { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, prepared: Keys, answer: Bytes },
+    Commit {
+        attempt: Attempt,
+        after: HybridTime,
+        accesses: Vec<Access>,
+        prepared: Keys,
+        #[serde(rename = "answer")]
+        encoded_result: Bytes,
+    },
     /// To the primary: aborts the attempt, unless it is decided.
     Abort(Attempt),
     /// To the primary: aborts all current and future attempts under the name, unless an attempt has committed.
@@ -94,7 +103,7 @@ impl Resolution {
     /// Returns the timestamp that a tablet checks against `clock_ahead_max`.
     pub(crate) const fn time(&self) -> HybridTime {
         match self {
-            Self::Finish { attempt, .. } => attempt.name.born,
+            Self::Finish { attempt, .. } => attempt.name.created_at,
             Self::Settle(_) => HybridTime::ZERO,
         }
     }
@@ -112,9 +121,9 @@ impl Step {
     pub(crate) fn time(&self) -> HybridTime {
         match self {
             Self::Prepare { attempt, after, .. } | Self::Commit { attempt, after, .. } => {
-                attempt.name.born.max(*after)
+                attempt.name.created_at.max(*after)
             }
-            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => name.born,
+            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => name.created_at,
             Self::Close { moment, .. } => *moment,
             Self::Collect(_) => HybridTime::ZERO,
         }
@@ -183,7 +192,8 @@ pub struct Commit {
     pub(crate) number: u64,
     pub(crate) time: HybridTime,
     /// The encoded result of the transaction's closure.
-    pub(crate) answer: Bytes,
+    #[serde(rename = "answer")]
+    pub(crate) encoded_result: Bytes,
 }
 
 impl Verdict {
@@ -278,16 +288,16 @@ pub struct Leftovers {
 
 impl Leftovers {
     pub(crate) fn attempts(&self) -> impl Iterator<Item = &Attempt> {
-        let holders = self.locks.iter().map(|held| &held.holder);
+        let holders = self.locks.iter().map(|held_key| &held_key.holder);
         holders.chain(self.unsettled.iter().map(|commit| &commit.attempt))
     }
 
     /// If a list is full, truncates both lists at the same attempt and returns it. The next page begins after that attempt.
-    pub(crate) fn cut(&mut self) -> Option<Attempt> {
-        let lock = self.locks.get(LEFTOVERS_MAX - 1).map(|held| &held.holder);
+    pub(crate) fn truncate_page(&mut self) -> Option<Attempt> {
+        let lock = self.locks.get(LEFTOVERS_MAX - 1).map(|held_key| &held_key.holder);
         let commit = self.unsettled.get(LEFTOVERS_MAX - 1).map(|commit| &commit.attempt);
         let last = lock.into_iter().chain(commit).min()?.clone();
-        self.locks.retain(|held| held.holder <= last);
+        self.locks.retain(|held_key| held_key.holder <= last);
         self.unsettled.retain(|commit| commit.attempt <= last);
         Some(last)
     }

@@ -105,7 +105,7 @@ impl Table {
         T: Payload,
         E: From<Error>,
     {
-        self.admit(name).await?;
+        self.validate_name(name).await?;
         self.run(Some(name), work).await?
     }
 
@@ -121,8 +121,8 @@ impl Table {
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the primary partition does not respond; [`Error::Forgotten`] if the name has expired.
     pub async fn outcome<T: Payload>(&self, name: &TransactionName) -> Result<Option<T>, Error> {
-        self.admit(name).await?;
-        self.coordinator.withdraw(name, self.coordinator.deadline()).await?.map(result_of).transpose()
+        self.validate_name(name).await?;
+        self.coordinator.withdraw(name, self.coordinator.deadline()).await?.map(decode_result).transpose()
     }
 
     /// Reads a consistent snapshot of `keys`. The snapshot includes every commit to them that was acknowledged before this call, on any
@@ -131,7 +131,7 @@ impl Table {
     /// # Errors
     /// [`Error::Unavailable`] if a partition does not respond.
     pub async fn read(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<View, Error> {
-        self.coordinator.read(&owned(keys)?, self.coordinator.deadline()).await
+        self.coordinator.read(&checked_keys(keys)?, self.coordinator.deadline()).await
     }
 
     /// Reads `keys` at the timestamp `moment`. The result is the same on every host and at any time.
@@ -146,7 +146,7 @@ impl Table {
         moment: HybridTime,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<View, Error> {
-        self.coordinator.read_at(moment, &owned(keys)?, self.coordinator.deadline()).await
+        self.coordinator.read_at(moment, &checked_keys(keys)?, self.coordinator.deadline()).await
     }
 
     /// Returns this host's hybrid time, which is at least the timestamp of every commit that this table has made or seen. Send it with a
@@ -157,9 +157,9 @@ impl Table {
 
     /// Validates a name that may come from a client. The primary observes the name's timestamp, so with the clock-bound wait this
     /// function waits for that timestamp.
-    async fn admit(&self, name: &TransactionName) -> Result<(), Error> {
+    async fn validate_name(&self, name: &TransactionName) -> Result<(), Error> {
         check_key(&name.primary)?;
-        self.coordinator.wait_for(name.born, self.coordinator.deadline()).await
+        self.coordinator.wait_for(name.created_at, self.coordinator.deadline()).await
     }
 
     /// Runs `work` and retries it. Clones the closure for each run: with `AsyncFnMut` the compiler cannot prove that a caller's future is `Send`.
@@ -174,18 +174,18 @@ impl Table {
                 Some(name) => self.coordinator.find_commit(name, deadline).await,
                 None => Ok(None),
             };
-            let ended = match earlier_commit {
-                Ok(Some(commit)) => result_of(commit).map(Ok),
+            let outcome = match earlier_commit {
+                Ok(Some(commit)) => decode_result(commit).map(Ok),
                 Ok(None) => {
                     // The nearest replica is usually current. After a failure, it may be the lagging replica that caused the failure.
                     let freshness = if tries == 0 { Freshness::Any } else { Freshness::Linearizable };
                     let mut transaction = Transaction::new(self.coordinator.clone(), freshness, deadline);
                     let result = work.clone()(&mut transaction).await;
-                    self.conclude(name, transaction, result, deadline).await
+                    self.commit_or_validate(name, transaction, result, deadline).await
                 }
                 Err(error) => Err(error),
             };
-            match ended {
+            match outcome {
                 Ok(result) => return Ok(result),
                 Err(error) => self.coordinator.before_retry(error, &mut tries, deadline).await?,
             }
@@ -193,7 +193,7 @@ impl Table {
     }
 
     /// Commits one run of the closure, or validates its reads if there is nothing to commit.
-    async fn conclude<T: Payload, E>(
+    async fn commit_or_validate<T: Payload, E>(
         &self,
         name: Option<&TransactionName>,
         transaction: Transaction,
@@ -208,10 +208,10 @@ impl Table {
         let refusal = match (failure, result) {
             (Some(error @ (Error::TooLarge { .. } | Error::Encoding { .. })), _) => Err(error),
             (Some(error), _) => return Err(error),
-            (None, Ok(result)) if name.is_some() || access_set.writes() => {
-                match answer_of(&result, &access_set) {
-                    Ok(answer) => {
-                        return self.commit(name, access_set, result, answer, deadline).await.map(Ok);
+            (None, Ok(result)) if name.is_some() || access_set.has_writes() => {
+                match encode_result(&result, &access_set) {
+                    Ok(encoded_result) => {
+                        return self.commit(name, access_set, result, encoded_result, deadline).await.map(Ok);
                     }
                     Err(error) => Err(error),
                 }
@@ -219,13 +219,13 @@ impl Table {
             (None, result) => Ok(result),
         };
         // The run writes nothing, but it may have read an inconsistent state, or the commit of an earlier call under the same name.
-        self.confirm(&access_set, deadline).await?;
+        self.validate_reads(&access_set, deadline).await?;
         if mutated("table/excess-keeps-name") {
             name = name.filter(|_| refusal.is_ok());
         }
         let Some(name) = name else { return refusal };
         let earlier = self.coordinator.withdraw(name, deadline).await?;
-        earlier.map_or(refusal, |commit| result_of(commit).map(Ok))
+        earlier.map_or(refusal, |commit| decode_result(commit).map(Ok))
     }
 
     async fn commit<T: Payload>(
@@ -233,20 +233,20 @@ impl Table {
         given: Option<&TransactionName>,
         access_set: AccessSet,
         result: T,
-        answer: Bytes,
+        encoded_result: Bytes,
         deadline: Time,
     ) -> Result<T, Error> {
         let name = given.cloned().unwrap_or_else(|| self.coordinator.name(access_set.first_key()));
-        match self.coordinator.commit(name, access_set.accesses, answer.clone(), deadline).await {
-            Ok(commit) if commit.answer == answer => Ok(result),
-            Ok(commit) => result_of(commit),
+        match self.coordinator.commit(name, access_set.accesses, encoded_result.clone(), deadline).await {
+            Ok(commit) if commit.encoded_result == encoded_result => Ok(result),
+            Ok(commit) => decode_result(commit),
             // This host's clock was behind. The response has advanced the clock, and the retry gets a new name.
             Err(Error::Forgotten { .. }) if given.is_none() => {
                 Err(Error::unavailable("this host's clock is behind"))
             }
             // This host's clock was ahead. The retry has an earlier timestamp, unless the timestamp came from the given name.
             Err(Error::ClockAhead(refused))
-                if given.is_none_or(|name| name.born < refused.time)
+                if given.is_none_or(|name| name.created_at < refused.time)
                     && self.coordinator.has_gone_back(refused) =>
             {
                 Err(Error::unavailable(refused))
@@ -256,7 +256,7 @@ impl Table {
     }
 
     /// Checks that the reads of a run without writes match a current, consistent snapshot.
-    async fn confirm(&self, access_set: &AccessSet, deadline: Time) -> Result<(), Error> {
+    async fn validate_reads(&self, access_set: &AccessSet, deadline: Time) -> Result<(), Error> {
         let reads = || access_set.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
         let mut keys: Vec<Bytes> = reads().map(|(key, _)| key.clone()).collect();
         if mutated("table/refusal-unconfirmed") {
@@ -266,25 +266,25 @@ impl Table {
             return Ok(());
         }
         let view = self.coordinator.read(&keys, deadline).await?;
-        if reads().all(|(key, time)| view.shows(key, time)) { Ok(()) } else { Err(Error::Conflict) }
+        if reads().all(|(key, time)| view.has_version(key, time)) { Ok(()) } else { Err(Error::Conflict) }
     }
 }
 
 /// Encodes the result for the primary's commit record, and checks the size limit.
-fn answer_of(result: &impl Payload, access_set: &AccessSet) -> Result<Bytes, Error> {
-    let mut answer = BytesMut::new();
-    result.encode(&mut answer).map_err(Error::of_result)?;
-    access_set.admit(&answer)?;
-    Ok(answer.into())
+fn encode_result(result: &impl Payload, access_set: &AccessSet) -> Result<Bytes, Error> {
+    let mut encoded_result = BytesMut::new();
+    result.encode(&mut encoded_result).map_err(Error::of_result)?;
+    access_set.check_size_with(&encoded_result)?;
+    Ok(encoded_result.into())
 }
 
-fn result_of<T: Payload>(commit: Commit) -> Result<T, Error> {
-    T::decode(commit.answer).map_err(Error::of_result)
+fn decode_result<T: Payload>(commit: Commit) -> Result<T, Error> {
+    T::decode(commit.encoded_result).map_err(Error::of_result)
 }
 
-fn owned(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Bytes>, Error> {
-    let own = |key: &[u8]| check_key(key).map(|()| Bytes::copy_from_slice(key));
-    keys.into_iter().map(|key| own(key.as_ref())).collect()
+fn checked_keys(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<Bytes>, Error> {
+    let copy_key = |key: &[u8]| check_key(key).map(|()| Bytes::copy_from_slice(key));
+    keys.into_iter().map(|key| copy_key(key.as_ref())).collect()
 }
 
 impl fmt::Debug for Table {

@@ -89,7 +89,7 @@ impl Transaction {
     }
 
     async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
-        let position = self.touch(key)?;
+        let position = self.find_or_add_access(key)?;
         match &self.accesses[position] {
             Access { write: Some(Write(value)), .. } => return Ok(value.clone()),
             Access { read: Some(_), .. } => return Ok(self.values[position].clone()),
@@ -104,14 +104,14 @@ impl Transaction {
 
     fn write(&mut self, key: &[u8], value: Option<Bytes>) -> Result<(), Error> {
         let added = value.as_ref().map_or(0, Bytes::len);
-        let position = self.touch(key)?;
+        let position = self.find_or_add_access(key)?;
         let replaced = self.accesses[position].write.replace(Write(value));
         self.bytes = self.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
         check_bytes(self.bytes)
     }
 
     /// Returns the position of the key's access, and adds an access if there is none.
-    fn touch(&mut self, key: &[u8]) -> Result<usize, Error> {
+    fn find_or_add_access(&mut self, key: &[u8]) -> Result<usize, Error> {
         let rank = match self.index.binary_search_by_key(&key, |position| &self.accesses[*position].key) {
             Ok(rank) => return Ok(self.index[rank]),
             Err(rank) => rank,
@@ -139,13 +139,13 @@ impl AccessSet {
         self.accesses.first().map(|access| access.key.clone()).unwrap_or_default()
     }
 
-    pub(crate) fn writes(&self) -> bool {
+    pub(crate) fn has_writes(&self) -> bool {
         self.accesses.iter().any(|access| access.write.is_some())
     }
 
     /// Checks that the transaction stays within its size limit when the encoded result is added.
-    pub(crate) fn admit(&self, answer: &[u8]) -> Result<(), Error> {
-        check_bytes(self.bytes + answer.len())
+    pub(crate) fn check_size_with(&self, encoded_result: &[u8]) -> Result<(), Error> {
+        check_bytes(self.bytes + encoded_result.len())
     }
 }
 

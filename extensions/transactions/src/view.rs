@@ -43,7 +43,7 @@ impl View {
     }
 
     /// Returns true if the snapshot's version of `key` has the timestamp `time`.
-    pub(crate) fn shows(&self, key: &[u8], time: HybridTime) -> bool {
+    pub(crate) fn has_version(&self, key: &[u8], time: HybridTime) -> bool {
         self.versions.get(key).is_some_and(|version| version.time == time)
     }
 }

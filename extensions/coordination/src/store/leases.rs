@@ -25,13 +25,13 @@ use crate::mutation::mutated;
 
 /// Maximum advance of the lease clock per log entry, in milliseconds.
 pub(crate) const STEP_MAX_MS: u64 = 1000;
-/// Maximum advance of the lease clock per log entry while a lease expires within [`NEAR_MS`], in milliseconds.
+/// Maximum advance of the lease clock per log entry while a lease expires within [`NEAR_EXPIRY_MS`], in milliseconds.
 const SHORT_STEP_MAX_MS: u64 = 200;
 /// Time before an expiry, in milliseconds, from which the lease clock advances in short steps.
-const NEAR_MS: u64 = 6000;
+const NEAR_EXPIRY_MS: u64 = 6000;
 /// Sentinel for `Leases::log_time` once the lease clock uses monotonic time. No entry has a later time, so log time has no more effect.
-const MEASURED: LogTime = LogTime(u64::MAX);
-/// The minimum TTL.
+const MONOTONIC: LogTime = LogTime(u64::MAX);
+/// The minimum TTL, in seconds.
 pub(crate) const TTL_SECONDS_MIN: u64 = 2;
 /// The maximum TTL: 285 years.
 pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
@@ -39,13 +39,13 @@ pub(crate) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 /// The leases of a store.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Leases {
-    /// The log time of the last applied entry, or [`MEASURED`].
+    /// The log time of the last applied entry, or [`MONOTONIC`].
     pub(crate) log_time: LogTime,
     /// The lease clock, in milliseconds.
     pub(crate) clock_ms: u64,
     by_id: OrdMap<LeaseId, Lease>,
     /// The leases, ordered by expiry time.
-    ends: OrdSet<(u64, LeaseId)>,
+    expiries: OrdSet<(u64, LeaseId)>,
     digest: u64,
 }
 
@@ -83,7 +83,7 @@ impl Leases {
     /// Advances the lease clock for a member that read the clock at `since_ms` and then waited for `waited_ms`.
     pub(crate) fn elapse(&mut self, since_ms: u64, waited_ms: u64) {
         if !mutated("lease/log-time-counts") {
-            self.log_time = MEASURED;
+            self.log_time = MONOTONIC;
         }
         self.clock_ms = self.clock_ms.max(since_ms.min(self.clock_ms) + waited_ms.min(self.step_max_ms()));
     }
@@ -93,35 +93,36 @@ impl Leases {
         if mutated("lease/no-slack") {
             return STEP_MAX_MS;
         }
-        let is_near = self.ends.get_min().is_some_and(|(end_ms, _)| *end_ms <= self.clock_ms + NEAR_MS);
+        let is_near =
+            self.expiries.get_min().is_some_and(|(end_ms, _)| *end_ms <= self.clock_ms + NEAR_EXPIRY_MS);
         if is_near { SHORT_STEP_MAX_MS } else { STEP_MAX_MS }
     }
 
     /// Returns the safety margin that is added to a TTL. A member's clock may run 10 % faster than the client's clock, and a wait may have
     /// started before the renewal.
-    fn slack_ms(&self, ttl_seconds: u64) -> u64 {
+    fn margin_ms(&self, ttl_seconds: u64) -> u64 {
         if mutated("lease/no-slack") {
             return 0;
         }
-        // A short lease is within `NEAR_MS` of its expiry from its renewal on, so all its steps are short.
-        let is_short = self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_MS;
+        // A short lease is within `NEAR_EXPIRY_MS` of its expiry from its renewal on, so all its steps are short.
+        let is_short = self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
         ttl_seconds * 100 + if is_short { SHORT_STEP_MAX_MS } else { STEP_MAX_MS }
     }
 
     /// Returns the expiry time of a lease that is renewed now.
     fn end_ms(&self, ttl_seconds: u64) -> u64 {
-        self.clock_ms + ttl_seconds * 1000 + self.slack_ms(ttl_seconds)
+        self.clock_ms + ttl_seconds * 1000 + self.margin_ms(ttl_seconds)
     }
 
     /// Returns a reading of the lease clock, or `None` if there are no leases.
     pub(crate) fn clock(&self) -> Option<LeaseClock> {
         let tick = Duration::from_millis(self.step_max_ms() / 2);
-        (!self.ends.is_empty()).then_some(LeaseClock { now_ms: self.clock_ms, tick })
+        (!self.expiries.is_empty()).then_some(LeaseClock { now_ms: self.clock_ms, tick })
     }
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
     pub(crate) fn is_measured(&self) -> bool {
-        self.log_time == MEASURED
+        self.log_time == MONOTONIC
     }
 
     /// Returns the lease `id`. A lease exists until its keys are deleted, which may be shortly after its expiry time.
@@ -131,8 +132,8 @@ impl Leases {
 
     /// Returns the remaining TTL of `lease`, without the safety margin.
     pub(crate) fn left_seconds(&self, lease: &Lease) -> u64 {
-        let slack_ms = self.slack_ms(lease.ttl_seconds);
-        lease.end_ms.saturating_sub(self.clock_ms).saturating_sub(slack_ms).div_ceil(1000)
+        let margin_ms = self.margin_ms(lease.ttl_seconds);
+        lease.end_ms.saturating_sub(self.clock_ms).saturating_sub(margin_ms).div_ceil(1000)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LeaseId, &Lease)> {
@@ -147,7 +148,7 @@ impl Leases {
     pub(crate) fn insert_verbatim(&mut self, id: LeaseId, ttl_seconds: u64, end_ms: u64) {
         self.digest = self.digest.wrapping_add(digest(id, ttl_seconds));
         self.by_id.insert(id, Lease { ttl_seconds, end_ms, keys: OrdSet::new() });
-        self.ends.insert((end_ms, id));
+        self.expiries.insert((end_ms, id));
     }
 
     /// Restarts the TTL of a lease. Returns the TTL in seconds, or 0 if the lease has ended.
@@ -157,9 +158,9 @@ impl Leases {
         if mutated("lease/renewal-not-counted") {
             return lease.ttl_seconds;
         }
-        self.ends.remove(&(lease.end_ms, id));
+        self.expiries.remove(&(lease.end_ms, id));
         lease.end_ms = end_ms;
-        self.ends.insert((lease.end_ms, id));
+        self.expiries.insert((lease.end_ms, id));
         lease.ttl_seconds
     }
 
@@ -172,13 +173,13 @@ impl Leases {
     pub(crate) fn remove(&mut self, id: LeaseId) -> Option<OrdSet<Bytes>> {
         let lease = self.by_id.remove(&id)?;
         self.digest = self.digest.wrapping_sub(digest(id, lease.ttl_seconds));
-        self.ends.remove(&(lease.end_ms, id));
+        self.expiries.remove(&(lease.end_ms, id));
         Some(lease.keys)
     }
 
     /// Returns the expired lease with the earliest expiry time, if any.
     pub(crate) fn first_expired(&self) -> Option<LeaseId> {
-        self.ends.get_min().filter(|(end_ms, _)| *end_ms <= self.clock_ms).map(|(_, id)| *id)
+        self.expiries.get_min().filter(|(end_ms, _)| *end_ms <= self.clock_ms).map(|(_, id)| *id)
     }
 
     /// Detaches `key` from the lease `from`, and attaches it to the lease `to`.

@@ -37,7 +37,7 @@ const EXPIRATIONS_MAX: usize = 100;
 /// # use quorate_coordination::{RangeQuery, Store};
 /// # fn read(store: &Store) {
 /// let contents = store.contents().clone(); // within `Node::read`
-/// let answer = contents.range(&RangeQuery::new("leader")); // outside
+/// let response = contents.range(&RangeQuery::new("leader")); // outside
 /// # }
 /// ```
 #[derive(Clone, Default, Debug)]
@@ -55,12 +55,12 @@ impl StateMachine for Store {
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
         let before = self.contents.revision();
-        let answer = self.execute(at, command);
+        let response = self.execute(at, command);
         let created: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
         // Reclaim faster than the history grows, so that the compacted part is eventually freed.
         self.contents.reclaim(RECLAIMED_MIN + 2 * created);
         self.watches.dispatch(&self.contents);
-        answer
+        response
     }
 
     fn snapshot(&self) -> StoreSnapshot {
@@ -109,7 +109,7 @@ impl Store {
             Command::Elapsed { since_ms, waited_ms } => self.leases.elapse(since_ms, waited_ms),
             _ => self.leases.advance(at.time),
         }
-        let asked = self.contents.revision();
+        let newest = self.contents.revision();
         self.expire_leases();
         match command {
             Command::Transaction(transaction) => {
@@ -118,8 +118,8 @@ impl Store {
                 Ok(Done::Transaction(txn.transact(&transaction, plan)))
             }
             // The client cannot know the revisions that `expire_leases` has just created.
-            Command::Compact(revision) if revision > asked => {
-                Err(Refusal::Future { asked: revision, newest: asked })
+            Command::Compact(revision) if revision > newest => {
+                Err(Refusal::Future { asked: revision, newest })
             }
             Command::Compact(revision) => {
                 self.contents.compact(revision)?;
@@ -172,7 +172,7 @@ impl Store {
             Some(lease) if lease.0 <= 0 => return Err(Refusal::NoLease(lease)),
             Some(lease) if self.leases.get(lease).is_some() => return Err(Refusal::LeaseExists(lease)),
             Some(lease) => lease,
-            None => self.free_id(at),
+            None => self.unused_lease_id(at),
         };
         let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
         self.leases.grant(lease, ttl_seconds);
@@ -181,7 +181,7 @@ impl Store {
 
     /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may restart after a restore, and the ID of an
     /// earlier lease must not be reused.
-    fn free_id(&self, at: ApplyContext) -> LeaseId {
+    fn unused_lease_id(&self, at: ApplyContext) -> LeaseId {
         let parts = [at.index.0, at.offset.into(), self.contents.revision().0, self.leases.clock_ms];
         let mix = |mixed: u64, part: &u64| (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut id = parts.iter().fold(0, mix) >> 1;

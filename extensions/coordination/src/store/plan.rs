@@ -97,11 +97,11 @@ impl<'a> Planner<'a> {
                     _ if query.order.is_some() => u64::MAX,
                     _ => query.limit.unwrap_or(u64::MAX),
                 };
-                self.read(&query.range, query.revision, returned)
+                self.charge_scan(&query.range, query.revision, returned)
             }
             Step::Put(put) => self.check_put(put),
             Step::Delete(delete) => {
-                self.read(&delete.range, None, if delete.returns_previous { u64::MAX } else { 0 })
+                self.charge_scan(&delete.range, None, if delete.returns_previous { u64::MAX } else { 0 })
             }
             Step::Transaction(inner) => self.decide(inner),
         }
@@ -109,7 +109,7 @@ impl<'a> Planner<'a> {
 
     fn holds(&mut self, condition: &Condition) -> Result<bool, Refusal> {
         let mut keys = 0;
-        let held = self.contents.visit_while(&condition.range, self.contents.revision(), |pair| {
+        let scan = self.contents.visit_while(&condition.range, self.contents.revision(), |pair| {
             keys += 1;
             if keys <= self.keys_left && condition.holds_for(pair.map(|pair| &**pair)) {
                 Continue(())
@@ -118,11 +118,16 @@ impl<'a> Planner<'a> {
             }
         });
         self.keys_left = self.keys_left.checked_sub(keys).ok_or(READ_LIMIT_EXCEEDED)?;
-        Ok(if keys == 0 { condition.holds_for(None) } else { held.is_continue() })
+        Ok(if keys == 0 { condition.holds_for(None) } else { scan.is_continue() })
     }
 
     /// Charges a scan of `range` to the key budget, and the first `returned` pairs to the byte budget.
-    fn read(&mut self, range: &KeyRange, revision: Option<Revision>, returned: u64) -> Result<(), Refusal> {
+    fn charge_scan(
+        &mut self,
+        range: &KeyRange,
+        revision: Option<Revision>,
+        returned: u64,
+    ) -> Result<(), Refusal> {
         let (mut keys, mut returned_count, mut bytes) = (0, 0, self.puts_within(range));
         let revision = revision.unwrap_or_else(|| self.contents.revision());
         let _ = self.contents.visit_while(range, revision, |pair| {
@@ -145,9 +150,10 @@ impl<'a> Planner<'a> {
     }
 
     fn check_put(&mut self, put: &'a Put) -> Result<(), Refusal> {
-        let keeps = put.value.is_none() || put.lease == PutLease::Keep;
-        let before = if keeps || put.returns_previous { self.contents.get(&put.key) } else { None };
-        if keeps && before.is_none() {
+        let keeps_value_or_lease = put.value.is_none() || put.lease == PutLease::Keep;
+        let before =
+            if keeps_value_or_lease || put.returns_previous { self.contents.get(&put.key) } else { None };
+        if keeps_value_or_lease && before.is_none() {
             return Err(Refusal::NoKey);
         }
         if put.returns_previous {

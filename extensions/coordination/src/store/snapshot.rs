@@ -118,11 +118,11 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
     let [revision, compacted, log_time, clock_ms] = read_numbers(from)?;
     let (revision, compacted) = (Revision(revision), Revision(compacted));
     (leases.log_time, leases.clock_ms) = (LogTime(log_time), clock_ms);
-    while next(from)? != END {
+    while read_tag(from)? != END {
         let [id, ttl_seconds, end_ms] = read_numbers(from)?;
         leases.insert_verbatim(LeaseId(id.cast_signed()), ttl_seconds, end_ms);
     }
-    while next(from)? != END {
+    while read_tag(from)? != END {
         let [create, modified, version] = read_numbers(from)?;
         let (lease, key, value) = read_content(from)?;
         let (create_revision, mod_revision) = (Revision(create), Revision(modified));
@@ -135,12 +135,12 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
             lease,
         }));
     }
-    while next(from)? != END {
+    while read_tag(from)? != END {
         let [at] = read_numbers(from)?;
         contents.set_revisions(Revision(at).prev(), compacted);
         let mut events = Vec::new();
         loop {
-            let kind = next(from)?;
+            let kind = read_tag(from)?;
             if kind == END {
                 break;
             }
@@ -171,7 +171,7 @@ pub(crate) fn read(from: &mut dyn Read) -> Result<Store, Failure> {
     Ok(store)
 }
 
-fn next(from: &mut impl Read) -> io::Result<u8> {
+fn read_tag(from: &mut impl Read) -> io::Result<u8> {
     read_array::<1>(from).map(|[byte]| byte)
 }
 

@@ -44,12 +44,12 @@ impl<'a> WriteTxn<'a> {
 
     fn execute(&mut self, operations: &[Operation], plan: &mut Plan, answers: &mut Vec<OperationAnswer>) {
         for step in steps(operations) {
-            let answer = match step {
+            let response = match step {
                 Step::Range(query) => {
                     let contents = if query.revision.is_some() { plan.before() } else { None };
-                    let mut answer = contents.unwrap_or(self.contents).range(query).unwrap_or_default();
-                    answer.revision = self.revision();
-                    OperationAnswer::Range(answer)
+                    let mut response = contents.unwrap_or(self.contents).range(query).unwrap_or_default();
+                    response.revision = self.revision();
+                    OperationAnswer::Range(response)
                 }
                 Step::Put(put) => OperationAnswer::Put(self.put(put)),
                 Step::Delete(delete) => {
@@ -63,12 +63,12 @@ impl<'a> WriteTxn<'a> {
                     let (succeeded, at) = (plan.next_outcome(), answers.len());
                     answers.push(OperationAnswer::Transaction { succeeded, answers: 0 });
                     self.execute(if succeeded { success } else { failure }, plan, answers);
-                    let own = u32::try_from(answers.len() - at - 1).unwrap_or(u32::MAX);
-                    answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
+                    let nested_count = u32::try_from(answers.len() - at - 1).unwrap_or(u32::MAX);
+                    answers[at] = OperationAnswer::Transaction { succeeded, answers: nested_count };
                     continue;
                 }
             };
-            answers.push(answer);
+            answers.push(response);
         }
     }
 

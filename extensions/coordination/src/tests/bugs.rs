@@ -58,16 +58,20 @@ fn find_detecting_seed<E: Engine>(
 #[test]
 #[ignore = "takes long"]
 fn each_property_alone_detects_its_seeded_bugs() {
-    for (property, bug, what) in BUGS {
+    for (property, bug, description) in BUGS {
         // Seeds that are equal modulo 4 have the same fault profile.
-        let like = |first: u64| (first..).step_by(4).take(SEEDS_MAX as usize);
+        let seeds_with_profile_of = |first: u64| (first..).step_by(4).take(SEEDS_MAX as usize);
         let caught = match *bug {
-            "lease/log-time-counts" => find_detecting_seed::<Paxos>(property, bug, like(LOG_TIME_JUMPS)),
-            _ if bug.contains("snapshot") => find_detecting_seed::<Raft>(property, bug, like(2)),
+            "lease/log-time-counts" => {
+                find_detecting_seed::<Paxos>(property, bug, seeds_with_profile_of(LOG_TIME_JUMPS))
+            }
+            _ if bug.contains("snapshot") => {
+                find_detecting_seed::<Raft>(property, bug, seeds_with_profile_of(2))
+            }
             _ => find_detecting_seed::<Raft>(property, bug, 0..SEEDS_MAX),
         };
         println!("{bug}: seed {caught:?}");
-        assert!(caught.is_some(), "{what} ({bug}), and \"{property}\" holds");
+        assert!(caught.is_some(), "{description} ({bug}), and \"{property}\" holds");
     }
 }
 
@@ -75,14 +79,14 @@ fn each_property_alone_detects_its_seeded_bugs() {
 fn bug_table_covers_all_properties_and_seeded_bugs() {
     assert_eq!(BUGS.iter().map(|row| row.0).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
-    bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
+    collect_bug_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
     assert_eq!(in_code, BUGS.iter().map(|row| row.1.to_owned()).collect());
 }
 
-fn bugs_in(directory: &Path, names: &mut BTreeSet<String>) {
+fn collect_bug_names(directory: &Path, names: &mut BTreeSet<String>) {
     for path in fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()) {
         if path.is_dir() {
-            bugs_in(&path, names);
+            collect_bug_names(&path, names);
         } else {
             let text = fs::read_to_string(&path).unwrap();
             let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));

@@ -74,10 +74,10 @@ impl Holders {
         sent_at: Time,
         now: Time,
         command: &Command,
-        answer: &Answer,
+        response: &Answer,
         rng: &mut Random,
     ) {
-        match (command, answer) {
+        match (command, response) {
             (Command::Grant { lease: None, .. }, Ok(Done::Granted { lease, ttl_seconds, .. })) => {
                 let ttl = Duration::from_secs(*ttl_seconds);
                 let ends_at = now + Duration::from_millis(rng.below(6_000));
@@ -94,18 +94,18 @@ impl Holders {
     }
 
     /// Records the first application of a command on any node, whether or not the client receives the response.
-    pub(super) fn applied(
+    pub(super) fn record_applied(
         &mut self,
         sent_at: Time,
         command: &Command,
-        answer: &Answer,
+        response: &Answer,
         findings: &mut Findings,
     ) {
         let mut promise = |lease: LeaseId, ttl_seconds| {
             let promised = self.promised.entry(lease).or_default();
             *promised = (sent_at + Duration::from_secs(ttl_seconds)).max(*promised);
         };
-        match (command, answer) {
+        match (command, response) {
             (_, Ok(Done::Granted { lease, ttl_seconds, .. })) => promise(*lease, *ttl_seconds),
             (Command::Renew(leases), Ok(Done::Renewed { ttls_seconds, .. })) => {
                 for (lease, ttl_seconds) in leases.iter().zip(ttls_seconds) {
@@ -122,7 +122,7 @@ impl Holders {
     }
 
     /// Checks a lease that has just expired on the first node: the expiry is not early, and no holder still relies on the lease.
-    pub(super) fn expired(&mut self, lease: LeaseId, now: Time, findings: &mut Findings) {
+    pub(super) fn check_expiry(&mut self, lease: LeaseId, now: Time, findings: &mut Findings) {
         findings.count("leases expired");
         let early = self.promised.remove(&lease).unwrap_or_default().since(now);
         findings.require(NOT_EARLY, early.is_zero(), || format!("lease {lease} ends {early:?} too early"));

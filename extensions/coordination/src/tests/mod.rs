@@ -119,7 +119,7 @@ fn requested_seeds() -> Option<Range<u64>> {
     Some(from.parse().unwrap()..to.parse().unwrap())
 }
 
-fn sample<E: Engine>() {
+fn run_until_covered<E: Engine>() {
     if let Some(seeds) = requested_seeds() {
         return seeds.for_each(|seed| drop(simulate::<E>(seed)));
     }
@@ -140,18 +140,18 @@ fn sample<E: Engine>() {
 
 #[test]
 fn raft_under_all_faults_keeps_properties() {
-    sample::<Raft>();
+    run_until_covered::<Raft>();
 }
 
 #[test]
 fn multi_paxos_under_all_faults_keeps_properties() {
-    sample::<MultiPaxos>();
+    run_until_covered::<MultiPaxos>();
 }
 
 #[test]
 #[ignore = "takes long"]
 fn leaderless_paxos_under_all_faults_keeps_properties() {
-    sample::<Paxos>();
+    run_until_covered::<Paxos>();
 }
 
 #[test]

@@ -46,14 +46,14 @@ struct PendingRevision {
 }
 
 impl PendingRevision {
-    fn delete(&mut self, is_gone: impl Fn(&KeyValue) -> bool) -> Vec<KeyValue> {
-        let gone: Vec<_> = self.keys.values().filter(|pair| is_gone(pair)).cloned().collect();
-        for pair in &gone {
+    fn delete(&mut self, should_delete: impl Fn(&KeyValue) -> bool) -> Vec<KeyValue> {
+        let deleted: Vec<_> = self.keys.values().filter(|pair| should_delete(pair)).cloned().collect();
+        for pair in &deleted {
             self.keys.remove(&pair.key);
             let now = KeyValue { key: pair.key.clone(), mod_revision: self.revision, ..KeyValue::default() };
             self.events.push(Event { now: now.into(), before: Some(pair.clone().into()), is_delete: true });
         }
-        gone
+        deleted
     }
 }
 
@@ -163,7 +163,7 @@ impl Model {
     ) -> Result<bool, Refusal> {
         let succeeded = transaction.conditions.iter().all(|condition| self.holds(condition));
         for step in steps(if succeeded { transaction.success } else { transaction.failure }) {
-            let answer = match step {
+            let response = match step {
                 Step::Range(query) => {
                     let revision = if pending.events.is_empty() { self.revision() } else { pending.revision };
                     OperationAnswer::Range(match query.revision {
@@ -177,37 +177,37 @@ impl Model {
                     OperationAnswer::Put(self.put(put, pending)?.filter(|_| put.returns_previous))
                 }
                 Step::Delete(delete) => {
-                    let gone = pending.delete(|pair| delete.range.contains(&pair.key));
-                    let count = gone.len() as u64;
-                    let previous = if delete.returns_previous { gone } else { Vec::new() };
+                    let deleted = pending.delete(|pair| delete.range.contains(&pair.key));
+                    let count = deleted.len() as u64;
+                    let previous = if delete.returns_previous { deleted } else { Vec::new() };
                     OperationAnswer::Delete { count, previous }
                 }
                 Step::Transaction(inner) => {
                     let at = answers.len();
                     answers.push(OperationAnswer::Transaction { succeeded: true, answers: 0 });
                     let succeeded = self.execute(inner, pending, answers)?;
-                    let own = (answers.len() - at - 1) as u32;
-                    answers[at] = OperationAnswer::Transaction { succeeded, answers: own };
+                    let nested_count = (answers.len() - at - 1) as u32;
+                    answers[at] = OperationAnswer::Transaction { succeeded, answers: nested_count };
                     continue;
                 }
             };
-            answers.push(answer);
+            answers.push(response);
         }
         Ok(succeeded)
     }
 
     /// Executes `put`, and returns the previous key-value pair.
     fn put(&self, put: &Put, pending: &mut PendingRevision) -> Result<Option<KeyValue>, Refusal> {
-        let kept = || self.keys_at(self.revision()).get(&put.key).ok_or(Refusal::NoKey);
+        let existing_pair = || self.keys_at(self.revision()).get(&put.key).ok_or(Refusal::NoKey);
         let value = match &put.value {
             Some(value) => value.clone(),
-            None => kept()?.value.clone(),
+            None => existing_pair()?.value.clone(),
         };
         let lease = match put.lease {
             PutLease::None => None,
             PutLease::Some(lease) if self.leases.contains_key(&lease) => Some(lease),
             PutLease::Some(lease) => return Err(Refusal::NoLease(lease)),
-            PutLease::Keep => kept()?.lease,
+            PutLease::Keep => existing_pair()?.lease,
         };
         let old = pending.keys.get(&put.key).cloned();
         let now = KeyValue {

@@ -24,7 +24,7 @@ pub(super) struct Replica {
 /// The model's response to a command, and the model's state afterwards.
 #[derive(Debug)]
 struct Step {
-    answer: Answer,
+    response: Answer,
     compacted: Revision,
     revision: Revision,
     leases: Vec<LeaseId>,
@@ -50,18 +50,18 @@ impl Order {
     }
 
     /// Applies to the model a command that `store` was the first to apply. Returns the leases that `store` expired during the command.
-    pub(super) fn extend(&mut self, command: &Command, answer: &Answer, store: &Store) -> Vec<LeaseId> {
+    pub(super) fn extend(&mut self, command: &Command, response: &Answer, store: &Store) -> Vec<LeaseId> {
         let newest = self.model.revision();
-        let expired = self.expired(command, answer, store);
+        let expired = self.expired(command, response, store);
         for lease in &expired {
             self.model.end_lease(*lease).unwrap();
         }
         let model = &mut self.model;
-        let answer = match command {
+        let response = match command {
             Command::Transaction(transaction) => model.transact(transaction).map(Done::Transaction),
             Command::Compact(revision) => model.compact(*revision, newest).map(Done::Revision),
             Command::Grant { lease, ttl_seconds } => {
-                let chosen = if let Ok(Done::Granted { lease, .. }) = answer { *lease } else { LeaseId(0) };
+                let chosen = if let Ok(Done::Granted { lease, .. }) = response { *lease } else { LeaseId(0) };
                 grant(model, lease.unwrap_or(chosen), *ttl_seconds)
             }
             Command::Revoke(lease) => model.end_lease(*lease).map(Done::Revision),
@@ -72,15 +72,15 @@ impl Order {
             Command::Tick | Command::Elapsed { .. } => Ok(Done::Revision(model.revision())),
         };
         let leases = model.leases.keys().copied().collect();
-        self.steps.push(Step { answer, compacted: model.compacted, revision: model.revision(), leases });
+        self.steps.push(Step { response, compacted: model.compacted, revision: model.revision(), leases });
         expired
     }
 
     /// Returns the leases that `store` expired, in its order. The model accepts that choice, and the lease properties check the timing.
-    fn expired(&self, command: &Command, answer: &Answer, store: &Store) -> Vec<LeaseId> {
+    fn expired(&self, command: &Command, response: &Answer, store: &Store) -> Vec<LeaseId> {
         let has_expired = |lease: &LeaseId| match command {
-            Command::Revoke(revoked) if revoked == lease => answer.is_err(),
-            Command::Grant { lease: Some(granted), .. } if granted == lease => answer.is_ok(),
+            Command::Revoke(revoked) if revoked == lease => response.is_err(),
+            Command::Grant { lease: Some(granted), .. } if granted == lease => response.is_ok(),
             _ => store.lease(*lease).is_none(),
         };
         let mut expired: Vec<_> = self.model.leases.keys().copied().filter(has_expired).collect();
@@ -94,9 +94,11 @@ impl Order {
     }
 
     /// Compares the response to the last command of `replica` with the model.
-    pub(super) fn check_response(&self, replica: &Replica, answer: &Answer, findings: &mut Findings) {
-        let (node, wanted) = (replica.node, &self.steps[replica.applied - 1].answer);
-        findings.require(RESPONSES, answer == wanted, || format!("node {node}: {answer:?}, not {wanted:?}"));
+    pub(super) fn check_response(&self, replica: &Replica, response: &Answer, findings: &mut Findings) {
+        let (node, expected) = (replica.node, &self.steps[replica.applied - 1].response);
+        findings.require(RESPONSES, response == expected, || {
+            format!("node {node}: {response:?}, not {expected:?}")
+        });
     }
 
     /// Compares the keys and leases of `replica` with the model, after a command or a snapshot restore.
@@ -104,26 +106,29 @@ impl Order {
         let Some(step) = self.steps[..replica.applied].last() else { return };
         let Replica { node, store, .. } = replica;
         let (all, revisions) = (RangeQuery::new(KeyRange::all()), self.revisions(replica));
-        let held = (store.contents().compacted(), store.contents().range(&all));
-        let wanted = (step.compacted, self.model.read(&all, revisions));
-        findings.require(STATES, held == wanted, || format!("node {node}: {held:?}, not {wanted:?}"));
+        let actual = (store.contents().compacted(), store.contents().range(&all));
+        let expected = (step.compacted, self.model.read(&all, revisions));
+        findings.require(STATES, actual == expected, || format!("node {node}: {actual:?}, not {expected:?}"));
         let pairs = self.model.keys_at(step.revision).values();
         let keys_of =
             |lease| pairs.clone().filter(move |pair| pair.lease == Some(lease)).map(|pair| pair.key.clone());
-        let held: Vec<_> = store.leases().map(|lease| (lease, store.lease(lease).unwrap().keys)).collect();
-        let wanted: Vec<(_, Vec<_>)> =
+        let actual: Vec<_> = store.leases().map(|lease| (lease, store.lease(lease).unwrap().keys)).collect();
+        let expected: Vec<(_, Vec<_>)> =
             step.leases.iter().map(|lease| (*lease, keys_of(*lease).collect())).collect();
-        findings.require(STATES, held == wanted, || format!("node {node}: {held:?}, not {wanted:?}"));
+        findings.require(STATES, actual == expected, || format!("node {node}: {actual:?}, not {expected:?}"));
     }
 
     /// Executes `query` on `replica`, and compares the result with the model.
     pub(super) fn check_read(&self, replica: &Replica, query: &RangeQuery, findings: &mut Findings) {
         let (node, read) = (replica.node, replica.store.contents().range(query));
-        let wanted = self.model.read(query, self.revisions(replica));
-        findings
-            .require(READS, read == wanted, || format!("node {node}, {query:?}: {read:?}, not {wanted:?}"));
-        findings.count(match wanted {
-            Ok(answer) if query.revision.is_some_and(|asked| asked < answer.revision) => "reads of the past",
+        let expected = self.model.read(query, self.revisions(replica));
+        findings.require(READS, read == expected, || {
+            format!("node {node}, {query:?}: {read:?}, not {expected:?}")
+        });
+        findings.count(match expected {
+            Ok(response) if query.revision.is_some_and(|asked| asked < response.revision) => {
+                "reads of the past"
+            }
             Ok(_) => "reads of the present",
             Err(Refusal::Compacted { .. }) => "reads of compacted revisions",
             Err(_) => "reads of the future",

@@ -9,7 +9,7 @@ pub(super) type Property = &'static str;
 
 pub(super) const RESPONSES: Property = "each response equals the model's response";
 pub(super) const STATES: Property = "each replica holds the keys and leases of the model";
-pub(super) const READS: Property = "a read sees what the model held at its revision";
+pub(super) const READS: Property = "a read returns the model's keys at its revision";
 pub(super) const REAL_TIME: Property = "the order of calls by revision agrees with real time";
 
 pub(super) const FILTER: Property = "a watch delivers only its keys";

@@ -38,10 +38,10 @@ fn shared_lease(rng: &mut Random) -> LeaseId {
     LeaseId(rng.between(1, SHARED_LEASES).cast_signed())
 }
 
-/// Returns a random put. `held` lists the leases that have a holder.
-fn put(rng: &mut Random, held: &[LeaseId]) -> Put {
+/// Returns a random put. `held_leases` lists the leases that have a holder.
+fn put(rng: &mut Random, held_leases: &[LeaseId]) -> Put {
     let put = Put::new(key(rng), rng.below(1000).to_string());
-    match (rng.below(12), rng.pick(held)) {
+    match (rng.below(12), rng.pick(held_leases)) {
         (0..4, Some(lease)) => put.lease(*lease),
         (4, _) => put.lease(shared_lease(rng)),
         (5, _) => put.keep_lease(),
@@ -51,28 +51,28 @@ fn put(rng: &mut Random, held: &[LeaseId]) -> Put {
     }
 }
 
-fn transaction(rng: &mut Random, known: Revision, held: &[LeaseId]) -> Transaction {
+fn transaction(rng: &mut Random, known: Revision, held_leases: &[LeaseId]) -> Transaction {
     let new = Transaction::new();
     match rng.below(10) {
         0 => new.then(Delete::new(range(rng)).return_previous()),
-        1 | 2 => new.then(put(rng, held)).then(put(rng, held)).then(query(rng, known)),
+        1 | 2 => new.then(put(rng, held_leases)).then(put(rng, held_leases)).then(query(rng, known)),
         3 => new
             .when(Condition::unchanged_since(key(rng), revision(rng, known)))
-            .then(put(rng, held))
+            .then(put(rng, held_leases))
             .otherwise(query(rng, known)),
         4 => {
-            let inner = Transaction::new().when(Condition::missing(key(rng))).then(put(rng, held));
+            let inner = Transaction::new().when(Condition::missing(key(rng))).then(put(rng, held_leases));
             new.then_transaction(inner).then(Delete::new(key(rng)))
         }
-        _ => new.then(put(rng, held)),
+        _ => new.then(put(rng, held_leases)),
     }
 }
 
-pub(super) fn command(rng: &mut Random, known: Revision, held: &[LeaseId]) -> Command {
+pub(super) fn command(rng: &mut Random, known: Revision, held_leases: &[LeaseId]) -> Command {
     match rng.below(36) {
         0..3 => Command::Grant { lease: Some(shared_lease(rng)), ttl_seconds: rng.below(4) },
         3 => Command::Revoke(shared_lease(rng)),
         4 => Command::Renew(vec![shared_lease(rng), shared_lease(rng)]),
-        _ => Command::Transaction(transaction(rng, known, held)),
+        _ => Command::Transaction(transaction(rng, known, held_leases)),
     }
 }

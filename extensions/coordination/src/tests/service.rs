@@ -25,7 +25,7 @@ struct Call {
     node: NodeId,
     sent_at: Time,
     /// The latest revision that any client knew when the request was sent.
-    known: Revision,
+    known_revision: Revision,
     kind: Kind,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Service {
     timekeeping: BTreeMap<NodeId, Timekeeping>,
     calls: BTreeMap<u64, Call>,
     /// The latest revision that any client has seen in a response or a watch.
-    known: Revision,
+    known_revision: Revision,
     /// True once a client has received a response to `Command::MEASURE`.
     is_measured: bool,
     /// Inverse probability that a command is a compaction. Rare compactions let watches survive a snapshot.
@@ -75,7 +75,7 @@ impl Service {
             replicas: BTreeMap::new(),
             timekeeping: BTreeMap::new(),
             calls: BTreeMap::new(),
-            known: Revision::FIRST,
+            known_revision: Revision::FIRST,
             is_measured: false,
             compact_one_in: if seed % 4 == 2 { 150 } else { 15 },
             idle_until: Time::ZERO,
@@ -95,12 +95,13 @@ impl Service {
             }
             Kind::Read(_, level) => turn.read(node, *level),
         };
-        self.calls.insert(request, Call { node, sent_at: turn.now, known: self.known, kind });
+        self.calls
+            .insert(request, Call { node, sent_at: turn.now, known_revision: self.known_revision, kind });
         request
     }
 
     /// Sends random requests to random nodes, including partitioned and removed nodes.
-    fn call(&mut self, turn: &mut Turn<'_>) {
+    fn send_random_requests(&mut self, turn: &mut Turn<'_>) {
         let rng = &mut self.rng;
         let commands = self.holders.poll(turn.now, rng, &mut self.findings);
         let mut kinds: Vec<_> = commands.into_iter().map(|command| Kind::Command(command, None)).collect();
@@ -109,12 +110,12 @@ impl Service {
         }
         for _ in 0..if turn.now < self.idle_until { 0 } else { rng.below(3) } {
             kinds.push(match rng.below(8) {
-                0 | 1 => Kind::Read(requests::query(rng, self.known), ReadLevel::Linearizable),
-                2 => Kind::Read(requests::query(rng, self.known), LOCAL_READ),
+                0 | 1 => Kind::Read(requests::query(rng, self.known_revision), ReadLevel::Linearizable),
+                2 => Kind::Read(requests::query(rng, self.known_revision), LOCAL_READ),
                 _ if rng.one_in(self.compact_one_in) => {
-                    Kind::Command(Command::Compact(requests::revision(rng, self.known)), None)
+                    Kind::Command(Command::Compact(requests::revision(rng, self.known_revision)), None)
                 }
-                _ => Kind::Command(requests::command(rng, self.known, &self.holders.leases()), None),
+                _ => Kind::Command(requests::command(rng, self.known_revision, &self.holders.leases()), None),
             });
         }
         for kind in kinds {
@@ -150,14 +151,15 @@ impl Service {
     }
 
     /// Handles the completion of `request`. If the request was a tick, its node resumes polling the `Ticker`.
-    fn end(&mut self, request: u64) {
+    fn complete_request(&mut self, request: u64) {
         if let Some(state) = self.timekeeping.get_mut(&self.calls[&request].node) {
             state.tick.take_if(|tick| *tick == request);
         }
     }
 
-    fn watch(&mut self, turn: &Turn<'_>) {
-        let Self { rng, replicas, order, watchers, findings, known, .. } = self;
+    /// Adds a watcher if there are too few, and polls all watchers. At random, a watcher moves to another node, stalls or ends.
+    fn poll_watchers(&mut self, turn: &Turn<'_>) {
+        let Self { rng, replicas, order, watchers, findings, known_revision, .. } = self;
         let Some(other) = rng.pick(&turn.nodes).map(|node| &replicas[&node.id]) else { return };
         if watchers.len() < WATCHERS {
             watchers.push(Watcher::new(other, order, rng, findings));
@@ -173,7 +175,7 @@ impl Service {
                 watcher.sleep(turn.now, rng);
             }
             let continues = watcher.poll(turn.now, &replicas[&watcher.node], order, findings);
-            *known = watcher.known().max(*known);
+            *known_revision = watcher.known().max(*known_revision);
             continues && !rng.one_in(200)
         });
     }
@@ -182,13 +184,13 @@ impl Service {
 impl Workload for Service {
     fn turn(&mut self, turn: &mut Turn<'_>) -> Duration {
         if !turn.is_closing {
-            self.call(turn);
+            self.send_random_requests(turn);
         }
         // A removed node keeps its leases forever, and its ticks would prevent the run from ending.
         if !turn.is_closing || !self.order.model.leases.is_empty() {
             self.keep_time(turn);
         }
-        self.watch(turn);
+        self.poll_watchers(turn);
         Duration::from_micros(self.rng.between(100, 100_000))
     }
 
@@ -206,9 +208,9 @@ impl Workload for Service {
         replica.applied += 1;
         if order.is_new(replica) {
             for lease in order.extend(sent, &answer, &replica.store) {
-                holders.expired(lease, now, findings);
+                holders.check_expiry(lease, now, findings);
             }
-            holders.applied(call.sent_at, sent, &answer, findings);
+            holders.record_applied(call.sent_at, sent, &answer, findings);
             findings.count(outcome(sent, &answer));
         }
         order.check_response(replica, &answer, findings);
@@ -232,33 +234,36 @@ impl Workload for Service {
         replica.store.restore(&mut state).unwrap();
         self.findings.count_if(replica.store.leases().next().is_some(), "leases restored");
         self.order.check_state(replica, &mut self.findings);
-        self.watchers.iter_mut().filter(|watcher| watcher.node == node).for_each(Watcher::restored);
+        self.watchers.iter_mut().filter(|watcher| watcher.node == node).for_each(Watcher::record_restore);
     }
 
     fn answer(&mut self, now: Time, request: u64) {
-        self.end(request);
+        self.complete_request(request);
         let call = &self.calls[&request];
-        let (revision, least) = match &call.kind {
+        let (revision, revision_min) = match &call.kind {
             Kind::Read(query, level) => {
                 let replica = &self.replicas[&call.node];
                 self.order.check_read(replica, query, &mut self.findings);
-                let least = if *level == LOCAL_READ { Revision::ZERO } else { call.known };
-                (replica.store.contents().revision(), least)
+                let revision_min = if *level == LOCAL_READ { Revision::ZERO } else { call.known_revision };
+                (replica.store.contents().revision(), revision_min)
             }
             Kind::Command(command, answer) => {
-                let answer = answer.as_ref().expect("a node applies a command before it answers");
+                let answer = answer.as_ref().expect("a node applies a command before it responds");
                 self.holders.on_response(call.sent_at, now, command, answer, &mut self.rng);
                 self.is_measured |= *command == Command::MEASURE;
                 let Ok(done) = answer else { return };
-                (revision_of(done), if has_changed(done) { call.known.next() } else { call.known })
+                (
+                    revision_of(done),
+                    if has_changed(done) { call.known_revision.next() } else { call.known_revision },
+                )
             }
         };
-        self.findings.require(REAL_TIME, revision >= least, || format!("{call:?} is at {revision}"));
-        self.known = self.known.max(revision);
+        self.findings.require(REAL_TIME, revision >= revision_min, || format!("{call:?} is at {revision}"));
+        self.known_revision = self.known_revision.max(revision);
     }
 
     fn fail(&mut self, _: Time, request: u64) {
-        self.end(request);
+        self.complete_request(request);
     }
 
     fn violation(&self) -> Option<Violation> {

@@ -20,9 +20,9 @@ use crate::{Changes, Event, KeyRange, Refusal, Revision, Watch};
 
 /// A waker that records whether the watcher's task was woken.
 #[derive(Debug)]
-struct Task(AtomicBool);
+struct WakeFlag(AtomicBool);
 
-impl Wake for Task {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -36,16 +36,16 @@ pub(super) struct Watcher {
     next: Revision,
     /// The node of the current or last watch.
     pub(super) node: NodeId,
-    open: Option<Open>,
+    open: Option<OpenWatch>,
     sleeps_until: Time,
 }
 
 /// An open watch on a node.
 #[derive(Debug)]
-struct Open {
+struct OpenWatch {
     watch: Watch,
     first: Revision,
-    task: Arc<Task>,
+    task: Arc<WakeFlag>,
     /// True if the last poll was pending and no snapshot was restored since, so that new changes go through the queue.
     is_synced: bool,
     /// True if the node has restored a snapshot and the watch has delivered nothing since.
@@ -70,9 +70,9 @@ impl Watcher {
 
     fn open(&mut self, replica: &Replica, first: Option<Revision>) {
         let watch = replica.store.watches().watch(self.range.clone(), first);
-        let task = Arc::new(Task(AtomicBool::new(true)));
+        let task = Arc::new(WakeFlag(AtomicBool::new(true)));
         self.node = replica.node;
-        self.open = Some(Open { watch, first: self.next, task, is_synced: false, is_restored: false });
+        self.open = Some(OpenWatch { watch, first: self.next, task, is_synced: false, is_restored: false });
     }
 
     pub(super) const fn is_open(&self) -> bool {
@@ -93,7 +93,7 @@ impl Watcher {
     }
 
     /// Records that the watch's node has restored a snapshot.
-    pub(super) fn restored(&mut self) {
+    pub(super) fn record_restore(&mut self) {
         if let Some(open) = &mut self.open {
             (open.is_synced, open.is_restored) = (false, true);
         }
@@ -115,23 +115,26 @@ impl Watcher {
         let (node, (compacted, newest)) = (self.node, order.revisions(replica).into_inner());
         self.check_progress(newest, &order.model, findings);
         let Some(open) = self.open.as_mut().filter(|_| now >= self.sleeps_until) else { return true };
-        let due = order.model.changes(&self.range, self.next, newest);
+        let undelivered = order.model.changes(&self.range, self.next, newest);
         if !open.task.0.swap(false, Ordering::Relaxed) {
-            findings.require(WOKEN, due.is_empty(), || format!("node {node} has {due:?}"));
+            findings.require(WOKEN, undelivered.is_empty(), || format!("node {node} has {undelivered:?}"));
             return true;
         }
-        let overflows = std::mem::take(&mut open.is_synced) && revisions(&due).len() > QUEUE_LEN_MAX;
+        let overflows = std::mem::take(&mut open.is_synced) && revisions(&undelivered).len() > QUEUE_LEN_MAX;
         findings.count_if(overflows, "watches too slow for their queue");
         let waker = Waker::from(open.task.clone());
         match open.watch.poll_next(&mut Context::from_waker(&waker)) {
             Poll::Pending if open.task.0.load(Ordering::Relaxed) => {}
             Poll::Pending => {
                 open.is_synced = true;
-                findings.require(RELIABLE, due.is_empty(), || format!("node {node} withholds {due:?}"));
-                let (progress, wanted) =
+                findings.require(RELIABLE, undelivered.is_empty(), || {
+                    format!("node {node} withholds {undelivered:?}")
+                });
+                let (progress, expected) =
                     (open.watch.progress(), (newest.next() >= open.first).then_some(newest));
-                findings
-                    .require(BOOKMARKABLE, progress == wanted, || format!("{progress:?}, not {wanted:?}"));
+                findings.require(BOOKMARKABLE, progress == expected, || {
+                    format!("{progress:?}, not {expected:?}")
+                });
             }
             Poll::Ready(Ok(changes)) => {
                 waker.wake();
@@ -167,11 +170,12 @@ impl Watcher {
 
     /// Checks that `changes` equal the model's events. Each property covers a single aspect, so that a violation names the defect.
     fn check_changes(&self, first: Revision, changes: &Changes, model: &Model, findings: &mut Findings) {
-        let (delivered, wanted) = (&changes.events, model.changes(&self.range, self.next, changes.revision));
+        let (delivered, expected) =
+            (&changes.events, model.changes(&self.range, self.next, changes.revision));
         let mut require = |property, holds| {
             let Self { node, range, next, .. } = self;
             findings.require(property, holds, || {
-                format!("node {node}, {range:?} at {next}: {changes:?}, not {wanted:?}")
+                format!("node {node}, {range:?} at {next}: {changes:?}, not {expected:?}")
             });
         };
         let (at, last) = (|event: &Event| event.now.mod_revision, delivered.last());
@@ -181,7 +185,7 @@ impl Watcher {
         require(ORDERED, delivered.is_sorted_by_key(at) && last.map(at) == Some(changes.revision));
         require(RESUMABLE, delivered.iter().all(|event| at(event) >= first));
         require(UNIQUE, delivered.iter().all(|event| !(first..self.next).contains(&at(event))));
-        require(RELIABLE, revisions(&wanted).is_subset(&revisions(delivered)));
+        require(RELIABLE, revisions(&expected).is_subset(&revisions(delivered)));
         let whole = revisions(delivered)
             .into_iter()
             .flat_map(|revision| model.changes(&self.range, revision, revision));

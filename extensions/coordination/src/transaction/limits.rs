@@ -30,15 +30,15 @@ impl Transaction {
 fn check_length(transaction: Branches<'_>, left: usize) -> Result<(), Refusal> {
     let Branches { conditions, success, failure } = transaction;
     let count = |operations| steps(operations).take(left + 1).count();
-    let most = conditions.len().max(count(success)).max(count(failure));
-    if most > left {
+    let longest = conditions.len().max(count(success)).max(count(failure));
+    if longest > left {
         return Err(Refusal::TooLong { max: PARTS_MAX });
     }
     if conditions.iter().any(|condition| is_empty_key(&condition.range)) {
         return Err(Refusal::EmptyKey);
     }
     steps(success).chain(steps(failure)).try_for_each(|step| match step {
-        Step::Transaction(inner) => check_length(inner, left - most),
+        Step::Transaction(inner) => check_length(inner, left - longest),
         Step::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
         Step::Delete(delete) if is_empty_key(&delete.range) => Err(Refusal::EmptyKey),
         Step::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(
             new().otherwise(put("a")).otherwise(put("a")).check(),
             twice,
-            "also where it would not run"
+            "a branch that would not run is checked too"
         );
         assert_eq!(new().then(put("a")).otherwise(put("a")).check(), Ok(()));
         assert_eq!(new().then(Delete::new("a")).then(Delete::new(KeyRange::all())).check(), Ok(()));

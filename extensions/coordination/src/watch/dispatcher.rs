@@ -41,7 +41,7 @@ pub(super) struct State {
     pub(super) changes: History,
     index: WatchIndex,
     inboxes: HashMap<WatchId, Arc<Inbox>, BuildHasherDefault<IdHasher>>,
-    newest: WatchId,
+    last_id: WatchId,
 }
 
 /// A fast hasher for watch IDs, which are looked up for each change. The dispatcher assigns the IDs, so clients cannot force collisions.
@@ -125,8 +125,8 @@ impl Dispatcher {
     /// Registers a watch on `range` that starts at revision `first`.
     pub(super) fn register(&self, range: &KeyRange, first: Revision) -> (WatchId, Arc<Inbox>) {
         let mut state = self.state();
-        state.newest += 1;
-        let (id, inbox) = (state.newest, Arc::<Inbox>::default());
+        state.last_id += 1;
+        let (id, inbox) = (state.last_id, Arc::<Inbox>::default());
         if first <= state.revision {
             lock(&inbox.pending).behind_from = Some(first);
         }

@@ -74,11 +74,11 @@ impl Watcher {
         let is_match = |event: &&Event| {
             event.now.mod_revision >= self.watch.first && self.watch.range.contains(&event.now.key)
         };
-        let wanted: Vec<_> = history.iter().filter(is_match).cloned().collect();
-        assert_eq!(self.seen, wanted[..self.seen.len()], "in order, each once");
-        let next = wanted.get(self.seen.len()).map(|event| event.now.mod_revision);
+        let expected: Vec<_> = history.iter().filter(is_match).cloned().collect();
+        assert_eq!(self.seen, expected[..self.seen.len()], "events are delivered in order, each once");
+        let next = expected.get(self.seen.len()).map(|event| event.now.mod_revision);
         let last = self.seen.last().map(|event| event.now.mod_revision);
-        assert!(next.is_none() || next != last, "a part of revision {next:?}");
+        assert!(next.is_none() || next != last, "revision {next:?} was delivered only in part");
         if let Some(progress) = self.watch.progress().filter(|_| !self.is_refused) {
             assert!(next.is_none_or(|next| next > progress), "{next:?} was still to come at {progress}");
         }

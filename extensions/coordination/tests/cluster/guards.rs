@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{cluster, until_count};
 
+/// Lease TTLs: `SHORT` can expire during a test, and `LONG` cannot.
 const SHORT: Duration = Duration::from_secs(2);
 const LONG: Duration = Duration::from_secs(60);
 
@@ -79,19 +80,19 @@ pub(crate) async fn lock_holder_with_revoked_lease_cannot_write<E: Engine>() {
 
 pub(crate) async fn lock_future_dropped_leaves_no_queue_key<E: Engine>() {
     let [a, b, _c] = cluster::<E>(&LocalNetwork::new());
-    let held = a.lock("l").await.unwrap();
+    let first_lock = a.lock("l").await.unwrap();
     let lease = b.lease(LONG).await.unwrap();
     // The first future is dropped before its key is put. The second future is dropped while it waits.
     drop(timeout(Duration::ZERO, lease.lock("l")).await);
-    let waits = tokio::spawn({
+    let waiter = tokio::spawn({
         let lease = lease.clone();
         async move { lease.lock("l").await }
     });
     until_count(&a, format!("l/{}.1", lease.id()), 1).await;
-    waits.abort();
+    waiter.abort();
     until_count(&a, "l/", 1).await;
-    assert!(!lease.is_lost(), "the key did not end with its lease");
-    held.release().await.unwrap();
+    assert!(!lease.is_lost(), "the queue key was deleted while its lease was still alive");
+    first_lock.release().await.unwrap();
     lease.lock("l").await.unwrap();
 }
 

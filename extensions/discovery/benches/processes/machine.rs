@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{Failure, now, process};
 
+// The events: this machine has found all machines, has served a read, sees all machines alive on request, and suspects a machine.
 pub(crate) const FOUND: &str = "found";
 pub(crate) const READ: &str = "read";
 pub(crate) const ALL_ALIVE: &str = "all-alive";
@@ -25,18 +26,20 @@ type Events = watch::Sender<BTreeMap<&'static str, f64>>;
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
-    let [expected, own, public, seeds, data] = arguments else { return Err("five arguments".into()) };
+    let [expected, private, public, seeds, data] = arguments else {
+        return Err("expected 5 arguments".into());
+    };
     let (expected, public, secret) =
         (expected.parse()?, format!("127.0.0.1:{public}"), Secret::new([7; 32])?);
     let config = DiscoveryConfig::default().expected(expected).secret(Some(secret.clone()));
     let config = config.advertised(Some(public.clone()));
-    let discovery = config.start("bench", [seeds], format!("127.0.0.1:{own}"), data).await?;
+    let discovery = config.start("bench", [seeds], format!("127.0.0.1:{private}"), data).await?;
     let events = Events::default();
-    let happened = |event| events.send_modify(|events| events.extend([(event, now())]));
+    let record_event = |event| events.send_modify(|events| events.extend([(event, now())]));
     let all_alive = |machines: &[Machine]| machines.iter().filter(|it| it.is_alive()).count() == expected;
     let found = async {
         until(&discovery, all_alive).await;
-        happened(FOUND);
+        record_event(FOUND);
         Ok(())
     };
     let serve = async {
@@ -52,26 +55,28 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
         while node.read(|_| ()).await.is_err() {
             sleep(Duration::from_millis(20)).await;
         }
-        happened(READ);
+        record_event(READ);
         let _ = events.subscribe().wait_for(|events| events.contains_key(ALL_ALIVE)).await;
         until(&discovery, |machines| !all_alive(machines)).await;
-        happened(SUSPECTED);
+        record_event(SUSPECTED);
         Ok::<_, Failure>(node)
     };
-    let answer = async {
+    let respond = async {
         let mut requests = process::requests();
         while let Some(event) = requests.recv().await {
             if event == ALL_ALIVE {
                 timeout(TIMEOUT, until(&discovery, all_alive)).await?;
-                happened(ALL_ALIVE);
+                record_event(ALL_ALIVE);
             }
             let mut events = events.subscribe();
             let events = timeout(TIMEOUT, events.wait_for(|events| events.contains_key(&*event))).await;
-            process::respond(events.map_err(|_| format!("never {event}"))??[&*event]);
+            process::respond(
+                events.map_err(|_| format!("timed out waiting for the event {event}"))??[&*event],
+            );
         }
         Err::<(), Failure>("the benchmark has ended".into())
     };
-    tokio::try_join!(found, serve, answer).map(drop)
+    tokio::try_join!(found, serve, respond).map(drop)
 }
 
 async fn until(discovery: &Discovery, condition: impl Fn(&[Machine]) -> bool) {

@@ -57,38 +57,38 @@ fn now() -> f64 {
 fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
     let (directory, mut rng) = (tempfile::tempdir()?, StdRng::seed_from_u64(seed));
     let mut ports: Vec<Ports> =
-        (0..machines).map(|_| free_ports()).map(|[own, public]| Ports { own, public }).collect();
+        (0..machines).map(|_| free_ports()).map(|[private, public]| Ports { private, public }).collect();
     let _relay = Relay::start(&ports, seed)?;
     let seeds: Vec<String> = ports.iter().take(3).map(|it| format!("127.0.0.1:{}", it.public)).collect();
     ports.shuffle(&mut rng);
     let (mut processes, mut started) = (Vec::new(), 0.0);
-    for Ports { own, public } in ports {
+    for Ports { private, public } in ports {
         sleep(Duration::from_millis(rng.random_range(0..4000) / machines as u64));
-        let data = directory.path().join(own.to_string()).display().to_string();
+        let data = directory.path().join(private.to_string()).display().to_string();
         started = now();
         processes.push(Process::start([
             machines.to_string(),
-            own.to_string(),
+            private.to_string(),
             public.to_string(),
             seeds.join(","),
             data,
         ])?);
     }
     // Returns the earliest and the latest time of an event across all machines.
-    let when = |processes: &mut Vec<Process>, event: &str| {
+    let time_range_of = |processes: &mut Vec<Process>, event: &str| {
         let times = processes.iter_mut().map(|process| Ok(process.ask(event)?.parse()?));
         let times = times.collect::<Result<Vec<f64>, Failure>>()?;
         Ok::<_, Failure>([f64::min, f64::max].map(|extreme| times.iter().copied().fold(times[0], extreme)))
     };
-    let [_, found] = when(&mut processes, machine::FOUND)?;
-    let [formed, read] = when(&mut processes, machine::READ)?;
+    let [_, found] = time_range_of(&mut processes, machine::FOUND)?;
+    let [formed, read] = time_range_of(&mut processes, machine::READ)?;
     // Wait until no machine is suspected, so that the next suspicion is caused by the kill.
-    when(&mut processes, machine::ALL_ALIVE)?;
+    time_range_of(&mut processes, machine::ALL_ALIVE)?;
     let killed = now();
     drop(processes.swap_remove(rng.random_range(0..machines)));
-    let [first, last] = when(&mut processes, machine::SUSPECTED)?;
+    let [first, last] = time_range_of(&mut processes, machine::SUSPECTED)?;
     if first < killed {
-        eprintln!("a machine was suspected before the kill, so this one is too busy; the round is repeated");
+        eprintln!("a machine was suspected before the kill, so this host is too busy; the round is repeated");
         drop(processes);
         return round(machines, seed + 1000);
     }

@@ -12,10 +12,10 @@ use crate::Failure;
 
 const LOSS: f64 = 0.1;
 
-/// The ports of a machine: the machine listens on `own`, and advertises `public`, where the relay listens.
+/// The ports of a machine: the machine listens on `private`, and advertises `public`, where the relay listens.
 #[derive(Clone, Copy)]
 pub(crate) struct Ports {
-    pub(crate) own: u16,
+    pub(crate) private: u16,
     pub(crate) public: u16,
 }
 
@@ -27,24 +27,29 @@ pub(crate) struct Relay {
 impl Relay {
     pub(crate) fn start(machines: &[Ports], seed: u64) -> Result<Self, Failure> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_io().build()?;
-        let bind = |it: &Ports| Ok((it.own, runtime.block_on(UdpSocket::bind(("127.0.0.1", it.public)))?));
+        let bind =
+            |it: &Ports| Ok((it.private, runtime.block_on(UdpSocket::bind(("127.0.0.1", it.public)))?));
         let sockets = Arc::new(machines.iter().map(bind).collect::<Result<BTreeMap<_, _>, Failure>>()?);
         for (at, machine) in (0..).zip(machines) {
-            runtime.spawn(forward_to(machine.own, sockets.clone(), StdRng::seed_from_u64(seed << 16 | at)));
+            runtime.spawn(forward_to(
+                machine.private,
+                sockets.clone(),
+                StdRng::seed_from_u64(seed << 16 | at),
+            ));
         }
         Ok(Self { _runtime: runtime })
     }
 }
 
-/// Forwards datagrams to the port `own`. Each datagram is sent from its sender's public port, so that replies also pass through the relay.
-async fn forward_to(own: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
+/// Forwards datagrams to the port `private`. Each datagram is sent from its sender's public port, so that replies also pass through the relay.
+async fn forward_to(private: u16, sockets: Arc<BTreeMap<u16, UdpSocket>>, mut rng: StdRng) {
     let mut buffer = vec![0; 1 << 16];
     loop {
-        if let Ok((len, from)) = sockets[&own].recv_from(&mut buffer).await
+        if let Ok((len, from)) = sockets[&private].recv_from(&mut buffer).await
             && let Some(sender) = sockets.get(&from.port())
             && !rng.random_bool(LOSS)
         {
-            let _ = sender.send_to(&buffer[..len], ("127.0.0.1", own)).await;
+            let _ = sender.send_to(&buffer[..len], ("127.0.0.1", private)).await;
         }
     }
 }

@@ -111,13 +111,13 @@ impl Autopilot {
         // After a gap, such as a process pause, the node cannot know which peers were connected, so the timers restart.
         let is_continuous = now <= self.now + task::POLL_GAP_MAX;
         let since = |node| self.disconnected.get(&node).copied().filter(|_| is_continuous).unwrap_or(now);
-        let away = members.iter().filter(|member| !member.is_connected);
-        self.disconnected = away.map(|member| (member.node, since(member.node))).collect();
+        let disconnected_members = members.iter().filter(|member| !member.is_connected);
+        self.disconnected = disconnected_members.map(|member| (member.node, since(member.node))).collect();
         self.failed.retain(|(_, at)| now < *at + BACKOFF);
         (self.now, self.members, self.machines) = (now, members, machines);
     }
 
-    pub(crate) fn failed(&mut self, now: Duration, step: Step) {
+    pub(crate) fn record_failure(&mut self, now: Duration, step: Step) {
         self.failed.push((step, now));
     }
 
@@ -186,9 +186,11 @@ impl Autopilot {
     /// Decides about a join request. Idempotent: the machine retries until it gets a response, and gets the same node ID each time.
     pub(crate) fn admit(&self, request: &JoinRequest) -> Admission {
         let JoinRequest { machine, address, .. } = request;
-        let there = self.members.iter().find(|member| member.address == *address);
-        let asked = request.node.map(NodeId);
-        let (step, reason) = match (asked, there) {
+        let member_at_address = self.members.iter().find(|member| member.address == *address);
+        let requested_node = request.node.map(NodeId);
+        // In order: a known member; a retry by a machine that was added but has never run; an address that belongs to another member; a
+        // removed machine that returns; a new machine.
+        let (step, reason) = match (requested_node, member_at_address) {
             (Some(node), _) if self.members.iter().any(|member| member.node == node) => {
                 let is_other = |it: &Machine| it.id != *machine && it.is_alive();
                 if self.machines_of(node).any(is_other) {
@@ -205,23 +207,26 @@ impl Autopilot {
                 Some(reason) => {
                     (Step::Remove { dead: *node }, format!("{reason}, and another machine has its address"))
                 }
-                None => return Admission::Wait(self.occupied(*node, address)),
+                None => return Admission::Wait(self.address_taken_reason(*node, address)),
             },
-            (Some(node), None) => {
-                (Step::Add { node, address: address.clone() }, "it is back after it was removed".to_owned())
-            }
+            (Some(node), None) => (
+                Step::Add { node, address: address.clone() },
+                "the machine has returned after its removal".to_owned(),
+            ),
             (None, None) => (
-                Step::Add { node: self.free_node(request.last_node), address: address.clone() },
-                "it is a new machine".to_owned(),
+                Step::Add { node: self.unused_node_id(request.last_node), address: address.clone() },
+                "the machine is new".to_owned(),
             ),
         };
         if self.has_failed(&step) {
-            return Admission::Wait(format!("the leader could not do this, and tries again: it {step}"));
+            return Admission::Wait(format!(
+                "a membership change failed, and will be retried: the leader {step}"
+            ));
         }
         Admission::After(step, reason)
     }
 
-    fn occupied(&self, node: NodeId, address: &str) -> String {
+    fn address_taken_reason(&self, node: NodeId, address: &str) -> String {
         let remedy = match self.policy.replace_after {
             Some(after) => {
                 format!("the leader removes that node once it has been dead for {} s", after.as_secs())
@@ -234,7 +239,7 @@ impl Autopilot {
     }
 
     /// Returns a node ID above all IDs that were ever used, because a removed machine may return with its old ID.
-    fn free_node(&self, last_node: u64) -> NodeId {
+    fn unused_node_id(&self, last_node: u64) -> NodeId {
         let last =
             self.members.iter().map(|member| member.node.0).fold(last_node.saturating_add(1), u64::max);
         let is_member = |node: NodeId| self.members.iter().any(|member| member.node == node);

@@ -22,9 +22,9 @@ pub(crate) struct PresenceTracker {
     /// Shortest absence for which the leader may have removed the node as dead.
     absence_min: Option<Duration>,
     /// The last time at which the node had a leader, since the process started.
-    led_at: Option<Duration>,
+    had_leader_at: Option<Duration>,
     /// The time at which the last long absence appeared to end. A node that resumes from a pause briefly reports its old leader.
-    back_at: Option<Duration>,
+    returned_at: Option<Duration>,
     presence: Presence,
 }
 
@@ -32,17 +32,19 @@ impl PresenceTracker {
     pub(crate) fn new(replace_after: Option<Duration>) -> Self {
         // Use 70 %, because the leader has another clock and may have lost the connection earlier.
         let absence_min = replace_after.map(|after| after / 10 * 7);
-        Self { absence_min, led_at: None, back_at: None, presence: Presence::Returning }
+        Self { absence_min, had_leader_at: None, returned_at: None, presence: Presence::Returning }
     }
 
+    /// Records the node's current state, and returns its presence.
     pub(crate) fn observe(&mut self, now: Duration, is_removed: bool, has_leader: bool) -> Presence {
         let is_absent =
             |since: Duration| self.absence_min.is_some_and(|min| now.saturating_sub(since) >= min);
-        let is_away = self.led_at.is_none_or(is_absent);
-        let was_away = is_away || self.back_at.is_some_and(|at| now < at + REMOVAL_GRACE);
+        let is_away = self.had_leader_at.is_none_or(is_absent);
+        let was_away = is_away || self.returned_at.is_some_and(|at| now < at + REMOVAL_GRACE);
         if has_leader && !is_removed {
-            self.back_at = if self.led_at.is_some_and(is_absent) { Some(now) } else { self.back_at };
-            (self.led_at, self.presence) = (Some(now), Presence::Member);
+            self.returned_at =
+                if self.had_leader_at.is_some_and(is_absent) { Some(now) } else { self.returned_at };
+            (self.had_leader_at, self.presence) = (Some(now), Presence::Member);
         } else if self.presence == Presence::Member && (is_removed || is_away) {
             self.presence = if was_away { Presence::Returning } else { Presence::Left };
         }
@@ -61,7 +63,11 @@ mod tests {
             assert_eq!(tracker.observe(Duration::from_secs(*at), false, true), Presence::Member);
         }
         let presence = tracker.observe(Duration::from_secs(second), true, false);
-        assert_eq!(tracker.observe(Duration::from_secs(9999), true, false), presence, "it decides once");
+        assert_eq!(
+            tracker.observe(Duration::from_secs(9999), true, false),
+            presence,
+            "the decision is final"
+        );
         presence
     }
 
@@ -78,10 +84,18 @@ mod tests {
     #[test]
     fn removed_node_returns_only_if_it_was_absent() {
         assert_eq!(removed_at(3, &[1, 2], Some(60)), Presence::Left);
-        assert_eq!(removed_at(3, &[], None), Presence::Returning, "it was started again");
-        assert_eq!(removed_at(70, &[1, 2], Some(60)), Presence::Returning, "it was cut off");
-        assert_eq!(removed_at(73, &[1, 70], Some(60)), Presence::Returning, "it was paused");
-        assert_eq!(removed_at(91, &[1, 70, 90], Some(60)), Presence::Left, "that was long ago");
-        assert_eq!(removed_at(70, &[1, 2], None), Presence::Left, "only an operator can have done it");
+        assert_eq!(removed_at(3, &[], None), Presence::Returning, "the node was restarted");
+        assert_eq!(removed_at(70, &[1, 2], Some(60)), Presence::Returning, "the node was partitioned");
+        assert_eq!(removed_at(73, &[1, 70], Some(60)), Presence::Returning, "the node was paused");
+        assert_eq!(
+            removed_at(91, &[1, 70, 90], Some(60)),
+            Presence::Left,
+            "the absence ended long before the removal"
+        );
+        assert_eq!(
+            removed_at(70, &[1, 2], None),
+            Presence::Left,
+            "only an operator can have removed the node"
+        );
     }
 }

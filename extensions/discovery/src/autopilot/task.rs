@@ -107,9 +107,9 @@ impl<S: StateMachine> Task<S> {
     /// Passes address hints to the node, issues warnings, and executes a step on the leader. Returns `None` once the node has stopped.
     async fn poll(&mut self) -> Option<Command> {
         let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
-        let is_led =
+        let has_leader =
             status.role != Role::Candidate && status.leader.is_some_and(|it| is_connected(&status, it));
-        let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), is_led);
+        let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), has_leader);
         self.observe(&status, &status.membership);
         self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
         self.warn_about_moves(&status);
@@ -131,7 +131,7 @@ impl<S: StateMachine> Task<S> {
             let dialled =
                 status.connections.iter().find(|it| it.peer == node && it.reach == ConnectionState::Closed);
             let Some(old) = dialled.map(|it| &*it.address).filter(|old| *old != address) else { continue };
-            if self.unconfirmed.get(&node).is_none_or(|noted| noted != address) {
+            if self.unconfirmed.get(&node).is_none_or(|warned| warned != address) {
                 self.node.warn(format!(
                     "node {node} does not answer at {old}, and a machine at {address} claims to be node {node}; discovery follows no \
                      moves; if that machine has the newest disk of node {node}, run `quorate address {node} {address}`, or without a leader \
@@ -171,8 +171,8 @@ impl<S: StateMachine> Task<S> {
                 }
                 continue;
             };
-            let due = WARN_AFTER.iter().filter(|after| silence >= **after).count();
-            if self.warnings.insert(node, due) != Some(due) {
+            let thresholds_passed = WARN_AFTER.iter().filter(|after| silence >= **after).count();
+            if self.warnings.insert(node, thresholds_passed) != Some(thresholds_passed) {
                 let (address, seconds) = (&machine.address, silence.as_secs_f64());
                 self.node.warn(format!(
                     "node {node} at {address} is suspected to be dead: silent for {seconds:.0} s"
@@ -224,7 +224,7 @@ impl<S: StateMachine> Task<S> {
         let result = self.change(&step).await;
         if let Err(error) = &result {
             self.node.warn(format!("the autopilot failed, and tries again: {error}"));
-            self.autopilot.failed(self.began.elapsed(), step);
+            self.autopilot.record_failure(self.began.elapsed(), step);
         }
         result
     }

@@ -68,7 +68,7 @@ fn dead_voter_is_replaced_only_if_enabled_and_majority_connected() {
     assert_eq!(step(&members(&[2, 3]), &dead), None, "the majority looks dead");
     let mut lags = members(&[3]);
     lags[3].is_caught_up = false;
-    assert_eq!(step(&lags, &dead), None, "no learner can take its place yet");
+    assert_eq!(step(&lags, &dead), None, "no learner has caught up to replace the dead voter");
     assert_eq!(step(&members(&[4]), &[]), Some(Step::Remove { dead: NodeId(4) }));
 }
 
@@ -85,7 +85,7 @@ fn failed_step_does_not_block_other_steps() {
     members[2].is_voter = false;
     let mut autopilot = observed(Duration::ZERO, POLICY, &members, &[]);
     let [first, second] = [3, 4].map(|node| Step::Promote { node: NodeId(node) });
-    autopilot.failed(Duration::ZERO, first.clone());
+    autopilot.record_failure(Duration::ZERO, first.clone());
     assert_eq!(autopilot.next_step().unwrap().0, second);
     autopilot.observe(BACKOFF, members, Vec::new());
     assert_eq!(autopilot.next_step().unwrap().0, first);

@@ -18,7 +18,7 @@ struct Simulation {
     rng: StdRng,
     expected: usize,
     machines: Vec<Simulated>,
-    sent: Vec<(Duration, MachineId, MachineId, Message)>,
+    in_flight: Vec<(Duration, MachineId, MachineId, Message)>,
     now: Duration,
     /// Minimum message delay.
     delay: Duration,
@@ -36,12 +36,12 @@ impl Simulation {
             saved: Default::default(),
         });
         let machines = machines.collect();
-        Self { rng, expected, machines, sent: Vec::new(), now: Duration::ZERO, delay: Duration::ZERO }
+        Self { rng, expected, machines, in_flight: Vec::new(), now: Duration::ZERO, delay: Duration::ZERO }
     }
 
-    /// Returns a gossip view of the machines for which `of` is true, with the machines in `seeds` as seeds.
-    fn view(&self, of: impl Fn(u64) -> bool, seeds: &[u64]) -> View {
-        let seen: Vec<u64> = (0..self.machines.len() as u64).filter(|machine| of(*machine)).collect();
+    /// Returns a gossip view of the machines for which `is_visible` is true, with the machines in `seeds` as seeds.
+    fn view(&self, is_visible: impl Fn(u64) -> bool, seeds: &[u64]) -> View {
+        let seen: Vec<u64> = (0..self.machines.len() as u64).filter(|machine| is_visible(*machine)).collect();
         let candidate = |machine: &u64| Candidate {
             started_at: self.machines[*machine as usize].started_at,
             machine: MachineId(*machine),
@@ -65,7 +65,7 @@ impl Simulation {
             for _ in 0..=usize::from(self.rng.random_bool(0.1)) {
                 if !self.rng.random_bool(loss) {
                     let late = self.delay + Duration::from_millis(self.rng.random_range(1..400));
-                    self.sent.push((self.now + late, MachineId(from as u64), to, message.clone()));
+                    self.in_flight.push((self.now + late, MachineId(from as u64), to, message.clone()));
                 }
             }
         }
@@ -89,8 +89,8 @@ impl Simulation {
                 self.send(at, outbox, faults);
             }
             let (due, later) =
-                std::mem::take(&mut self.sent).into_iter().partition(|(at, ..)| *at <= self.now);
-            self.sent = later;
+                std::mem::take(&mut self.in_flight).into_iter().partition(|(at, ..)| *at <= self.now);
+            self.in_flight = later;
             let due: Vec<(Duration, MachineId, MachineId, Message)> = due;
             for (_, from, to, message) in
                 due.into_iter().filter(|(_, from, to, _)| side(from.0) == side(to.0))
@@ -135,20 +135,20 @@ fn bootstrap_partitioned_decides_only_on_side_with_seed_majority() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(seed, 6, 3);
         simulation.run(Duration::from_secs(10), &[0, 1, 5], |machine| usize::from(machine < 3), 0.0);
-        assert_eq!(simulation.clusters().len(), 1, "the half with two of the three seeds");
+        assert_eq!(simulation.clusters().len(), 1, "only the side with 2 of the 3 seeds decides");
         assert!(simulation.machines[3..].iter().all(|machine| machine.bootstrap.decided().is_none()));
     }
 }
 
 #[test]
 fn simulation_with_disjoint_quorums_detects_two_clusters() {
-    let finds = |seed| {
+    let cluster_count = |seed| {
         let mut simulation = Simulation::new(seed, 6, 3);
         // An empty seed list.
         simulation.run(Duration::from_secs(5), &[], |machine| usize::from(machine < 3), 0.0);
         simulation.clusters().len()
     };
-    assert_eq!(finds(1), 0, "without seeds there is no majority of them");
+    assert_eq!(cluster_count(1), 0, "an empty seed list has no majority");
     let mut simulation = Simulation::new(1, 6, 3);
     for half in [0, 1] {
         let seeds = if half == 0 { [3] } else { [0] };
@@ -178,11 +178,11 @@ fn acceptor_restarted_keeps_its_promise() {
         [(MachineId(2), Message::Promise(ballot(5), None))]
     );
     let vote = machine.vote().clone();
-    let mut again = Bootstrap::new(MachineId(1), 3, 5, vote, None);
+    let mut restarted = Bootstrap::new(MachineId(1), 3, 5, vote, None);
     let outdated = [(MachineId(3), Message::Outdated(ballot(5)))];
-    assert_eq!(again.receive(MachineId(3), Message::Prepare(ballot(4)), 0), outdated);
+    assert_eq!(restarted.receive(MachineId(3), Message::Prepare(ballot(4)), 0), outdated);
     assert_eq!(
-        again.receive(MachineId(3), Message::Accept(ballot(4), InitialMembers::default()), 0),
+        restarted.receive(MachineId(3), Message::Accept(ballot(4), InitialMembers::default()), 0),
         outdated
     );
 }

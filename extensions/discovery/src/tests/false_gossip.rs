@@ -80,7 +80,7 @@ async fn read(nodes: &[Node<History>]) -> Vec<u64> {
 async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     let addresses = tests::ports::free_ports::<6>().map(|port| format!("127.0.0.1:{port}"));
     // No node runs at the last 2 addresses.
-    let _held = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
+    let _reserved_ports = (TcpListener::bind(&addresses[4]).await, TcpListener::bind(&addresses[5]).await);
     let (directory, mut nodes) = (tempfile::tempdir().unwrap(), Vec::new());
     let assigned = watch::Sender::new(Ok(true));
     for id in 1..=4 {
@@ -110,12 +110,12 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
             JoinRequest { machine: MachineId(9), node, address: addresses[address].clone(), last_node: 0 };
         let _ = requests[round % 4].try_send((([127, 0, 0, 1], 9).into(), request));
         // Stop a node for a while, so that false gossip about it can affect the autopilot.
-        let away = round / 50;
+        let stopped_index = round / 50;
         if round % 50 == 10 {
-            nodes[away].shutdown().await;
+            nodes[stopped_index].shutdown().await;
         } else if round % 50 == 45 {
-            nodes[away] = start(away as u64 + 1, &addresses, directory.path()).await;
-            requests[away] = follow(&nodes[away]);
+            nodes[stopped_index] = start(stopped_index as u64 + 1, &addresses, directory.path()).await;
+            requests[stopped_index] = follow(&nodes[stopped_index]);
         }
         let write = nodes[rng.random_range(0..4)].propose(round as u64);
         if let Ok(Ok(at)) = timeout(Duration::from_millis(100), write).await {
@@ -133,12 +133,12 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     assert!(!acknowledged.is_empty() && acknowledged.iter().all(|(at, command)| history[*at] == *command));
     for node in &nodes {
         let level = quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO);
-        let Ok(own) = node.read_at(level, |history| history.0.clone()).await else { continue };
+        let Ok(local_history) = node.read_at(level, |history| history.0.clone()).await else { continue };
         assert!(
-            own.iter().zip(&history).all(|(own, agreed)| own == agreed),
-            "replicas diverged: {own:?}, {history:?}"
+            local_history.iter().zip(&history).all(|(local_history, agreed)| local_history == agreed),
+            "replicas diverged: {local_history:?}, {history:?}"
         );
     }
-    let notes: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
-    assert!(notes.iter().any(|note| note.contains("suspected")), "no node has received the false gossip");
+    let warnings: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
+    assert!(warnings.iter().any(|note| note.contains("suspected")), "no node has received the false gossip");
 }

@@ -75,11 +75,11 @@ impl Log {
             initial,
             "two clusters were bootstrapped"
         );
-        let own = &process.agent.gossip().me().address;
+        let own_address = &process.agent.gossip().me().address;
         if let Some(entry) = process
             .node()
             .and_then(|node| self.members.get_mut(&node))
-            .filter(|it| it.address == *own || hint == Some(own))
+            .filter(|it| it.address == *own_address || hint == Some(own_address))
         {
             entry.store.get_or_insert((state.machine, now));
         }
@@ -95,24 +95,25 @@ impl Network {
     }
 
     /// Returns the node ID and address of each member that the machine `at` reaches, at the membership's address or through a hint.
-    fn found(&self, at: usize) -> impl Iterator<Item = (u64, String)> {
-        let all =
-            self.members_on_same_side(at).map(|(there, node)| (there, node, endpoint(there).to_string()));
-        let is_found = move |(there, node, address): &(usize, u64, String)| {
-            *there == at
+    fn reachable_members(&self, at: usize) -> impl Iterator<Item = (u64, String)> {
+        let all = self
+            .members_on_same_side(at)
+            .map(|(other_at, node)| (other_at, node, endpoint(other_at).to_string()));
+        let is_reachable = move |(other_at, node, address): &(usize, u64, String)| {
+            *other_at == at
                 || self.log.members[node].address == *address
                 || self.processes[&at].hints.get(node) == Some(address)
         };
-        all.filter(is_found).map(|(_, node, address)| (node, address))
+        all.filter(is_reachable).map(|(_, node, address)| (node, address))
     }
 
     fn connected(&self, at: usize) -> BTreeSet<u64> {
-        self.found(at).map(|(node, _)| node).collect()
+        self.reachable_members(at).map(|(node, _)| node).collect()
     }
 
     /// Records the addresses at which `leader` reaches the members, unless 2 members would share an address.
     fn record_addresses(&mut self, leader: usize) {
-        let mut found: BTreeMap<u64, String> = self.found(leader).collect();
+        let mut found: BTreeMap<u64, String> = self.reachable_members(leader).collect();
         while let Some(blocked) = found.iter().find_map(|(node, address)| {
             let stays =
                 |(other, entry): (&u64, &Entry)| !found.contains_key(other) && entry.address == *address;
@@ -256,9 +257,11 @@ impl Network {
     /// Returns true if the members are exactly the running machines, at their current addresses, with the target number of voters.
     pub(super) fn is_converged(&self) -> bool {
         let Some(at) = self.processes.keys().next() else { return false };
-        let is_there = |(at, node): (usize, u64)| self.log.members[&node].address == endpoint(at).to_string();
+        let is_at_recorded_address =
+            |(at, node): (usize, u64)| self.log.members[&node].address == endpoint(at).to_string();
         self.log.members.len() == self.processes.len()
             && self.log.voters().count() == self.policy.voters
-            && self.members_on_same_side(*at).filter(|it| is_there(*it)).count() == self.processes.len()
+            && self.members_on_same_side(*at).filter(|it| is_at_recorded_address(*it)).count()
+                == self.processes.len()
     }
 }

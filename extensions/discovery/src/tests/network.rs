@@ -61,10 +61,11 @@ pub(super) struct Network {
     /// All delivered datagrams, if recording is enabled.
     pub(super) traffic: Option<Vec<Datagram>>,
     expected: usize,
-    sent: BTreeMap<(Duration, u64), (usize, usize, Datagram)>,
+    in_flight: BTreeMap<(Duration, u64), (usize, usize, Datagram)>,
     pub(super) sent_count: u64,
 }
 
+/// Returns the UDP address of the machine with the address index `at`.
 pub(super) fn endpoint(at: usize) -> SocketAddr {
     ([10, 0, 0, 1], at as u16 + 1).into()
 }
@@ -80,7 +81,7 @@ impl Network {
             delay_max: Duration::from_millis(10),
             traffic: None,
             expected,
-            sent: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sent_count: 0,
         }
     }
@@ -127,7 +128,7 @@ impl Network {
     ) -> Option<Duration> {
         let (began, end) = (self.now, self.now + time_max);
         while !condition(self) {
-            let arrives_at = self.sent.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at);
+            let arrives_at = self.in_flight.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at);
             let due = self.processes.iter().map(|(at, it)| (it.wakes_at.min(it.polls_at), *at)).min();
             let (due_at, at) = due.unwrap_or((Duration::MAX, 0));
             self.now = self.now.max(arrives_at.min(due_at).min(end));
@@ -144,7 +145,7 @@ impl Network {
     }
 
     fn deliver(&mut self) {
-        let (_, (from, to, datagram)) = self.sent.pop_first().unwrap();
+        let (_, (from, to, datagram)) = self.in_flight.pop_first().unwrap();
         let side = self.processes.get(&from).map(|sender| sender.side);
         let Some(process) = self.processes.get_mut(&to).filter(|it| side.is_none_or(|side| side == it.side))
         else {
@@ -152,9 +153,9 @@ impl Network {
         };
         self.traffic.iter_mut().for_each(|traffic| traffic.push(datagram.clone()));
         process.agent.receive(process.clock(self.now), endpoint(from), datagram);
-        for (asker, request) in process.agent.take_requests() {
+        for (requester, request) in process.agent.take_requests() {
             let outcome = self.admit(to, &request);
-            self.processes.get_mut(&to).unwrap().agent.respond(asker, request.machine, outcome);
+            self.processes.get_mut(&to).unwrap().agent.respond(requester, request.machine, outcome);
         }
         self.send(to);
     }
@@ -178,7 +179,8 @@ impl Network {
             for datagram in std::iter::repeat_n(datagram, copies) {
                 let arrives_at = self.now + self.delay_max.mul_f64(self.rng.random());
                 self.sent_count += 1;
-                self.sent.insert((arrives_at, self.sent_count), (from, usize::from(to.port()) - 1, datagram));
+                self.in_flight
+                    .insert((arrives_at, self.sent_count), (from, usize::from(to.port()) - 1, datagram));
             }
         }
     }

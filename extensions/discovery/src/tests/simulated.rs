@@ -174,7 +174,7 @@ fn machine_removed_while_running_stays_out_and_is_not_suspected() {
         network.run(5 * SECOND);
         assert!(
             network.is_converged() && !network.log.members[&2].is_voter,
-            "started again, it is a standby"
+            "the restarted machine is a standby"
         );
     }
 }

@@ -9,7 +9,7 @@ use crate::agent::{Agent, Location};
 use crate::autopilot::Policy;
 use crate::bootstrap::{InitialMembers, Message};
 use crate::datagram::{Datagram, JoinOutcome};
-use crate::gossip::Rumour;
+use crate::gossip::GossipMessage;
 use crate::machine::MachineId;
 use crate::records::Record;
 use crate::seeds::Seeds;
@@ -39,7 +39,7 @@ fn machine_with_cluster_id_ignores_members_of_other_cluster() {
     let policy = Policy { voters: 1, replace_after: None, follows_moves: true };
     let state = State { machine: me, start: 1, ..State::default() };
     let mut agent = Agent::new(state, at, Seeds::new(1), 1, policy, StdRng::seed_from_u64(0));
-    let records = Rumour::Records(vec![ours.clone(), other]);
+    let records = GossipMessage::Records(vec![ours.clone(), other]);
     agent.receive(Duration::ZERO, ours.endpoint, Datagram::Gossip(records));
     let initial = InitialMembers { cluster: 1, members: vec![(ours.machine, ours.address.clone())] };
     let decided = Datagram::Bootstrap { from: ours.machine, to: me, message: Message::Decided(initial) };

@@ -160,12 +160,14 @@ impl<S: Partition> Partitions<S> {
         self.context().change(change).await
     }
 
-    async fn wait_until(&self, lacking: &str, holds: impl Fn(&Map) -> bool) -> Result<(), Error> {
+    async fn wait_until(&self, timeout_reason: &str, holds: impl Fn(&Map) -> bool) -> Result<(), Error> {
         let context = self.context();
         match context.map_where(context.after(context.config.change_deadline), holds).await {
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err(Error::Unfinished { reason: lacking.to_owned() }),
-            Err(_) => Err(Error::Unfinished { reason: format!("{lacking}, and this host has stopped") }),
+            Ok(None) => Err(Error::Unfinished { reason: timeout_reason.to_owned() }),
+            Err(_) => {
+                Err(Error::Unfinished { reason: format!("{timeout_reason}, and this host has stopped") })
+            }
         }
     }
 }

@@ -94,7 +94,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`propose`](Self::propose). A query can always be retried.
     pub async fn query(&self, query: S::Query) -> Result<S::Answer, Error> {
-        self.ask(query, None, false).await
+        self.route_query(query, None, false).await
     }
 
     /// Runs a query on the local replica, or on any replica if there is no local replica. Needs no leader. The result may be arbitrarily
@@ -103,7 +103,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`query`](Self::query).
     pub async fn query_stale(&self, query: S::Query) -> Result<S::Answer, Error> {
-        self.ask(query, None, true).await
+        self.route_query(query, None, true).await
     }
 
     /// Runs a linearizable query in the partition that contains all of `span`. The query needs no keys.
@@ -111,7 +111,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
     pub async fn query_in(&self, span: &Span, query: S::Query) -> Result<S::Answer, Error> {
-        self.ask(query, Some(span), false).await
+        self.route_query(query, Some(span), false).await
     }
 
     /// Queries the partitions that overlap `range` sequentially, and returns their results in that order. `query` receives each partition's
@@ -126,26 +126,26 @@ impl<S: Partition> Partitions<S> {
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
     ) -> Result<Vec<S::Answer>, Error> {
-        let (mut answers, mut rest) = (Vec::new(), Some(range).filter(|range| !range.is_empty()));
+        let (mut results, mut rest) = (Vec::new(), Some(range).filter(|range| !range.is_empty()));
         while let Some(range) = &rest {
             let map = self.known_map().await?;
             let first = map.partition_of(range.start.as_ref()).and_then(|partition| partition.span.range());
             let Some(part) = first.map(|first| first.intersection(range)) else {
                 for partition in map.partitions() {
-                    answers.push(self.query_in(&partition.span, query(&partition.span)).await?);
+                    results.push(self.query_in(&partition.span, query(&partition.span)).await?);
                 }
                 break;
             };
             let remainder = part.end.clone().map(|start| KeyRange { start, end: range.end.clone() });
             let span = Span::Range(part);
             match self.query_in(&span, query(&span)).await {
-                Ok(answer) => answers.push(answer),
+                Ok(result) => results.push(result),
                 Err(Error::Apart) if self.map().epoch() > map.epoch() => continue,
                 Err(error) => return Err(error),
             }
             rest = remainder.filter(|remainder| !remainder.is_empty());
         }
-        Ok(answers)
+        Ok(results)
     }
 
     /// Groups items by the partitions of their keys, in the order of each group's first item. The halves of a split in progress count as
@@ -182,7 +182,12 @@ impl<S: Partition> Partitions<S> {
         context.map_replica.shutdown().await;
     }
 
-    async fn ask(&self, query: S::Query, span: Option<&Span>, is_stale: bool) -> Result<S::Answer, Error> {
+    async fn route_query(
+        &self,
+        query: S::Query,
+        span: Option<&Span>,
+        is_stale: bool,
+    ) -> Result<S::Answer, Error> {
         let bytes = query_bytes(&query, span, is_stale).map_err(Error::unreadable)?;
         drop(query);
         self.running.router.route::<ShardQuery<S::Query>>(bytes).await

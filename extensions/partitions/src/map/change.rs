@@ -15,7 +15,7 @@ use crate::map::{HostEntry, Map, MapEntry, Split};
 use crate::mutation::mutated;
 
 /// Maximum number of group ids that the map allocates. Higher ids belong to the host.
-const NUMBERED_MAX: u32 = 1 << 31;
+const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
 
 /// A command of the map. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ type Outcome = Result<bool, Error>;
 impl Map {
     pub(crate) fn apply(&mut self, change: Change) -> Result<(), Error> {
         let has_changed = match change {
-            Change::Started(Some(layout)) if self.partitions.is_empty() => self.begin(&layout)?,
+            Change::Started(Some(layout)) if self.partitions.is_empty() => self.initialize(&layout)?,
             Change::Started(_) => false,
             _ if self.partitions.is_empty() => return Err(Error::unavailable("there is no map yet")),
             Change::AddHost { host, address } => self.add_host(host, address)?,
@@ -69,14 +69,14 @@ impl Map {
             Change::Split { at, initial_members } => self.begin_split(at, &initial_members)?,
             Change::Rebootstrap { group, initial_members } => self.rebootstrap(group, &initial_members)?,
             Change::Bootstrapped(group) => self.advance(group, Stage::Bootstrapping, Stage::Opening),
-            Change::Opened(group) => self.opened(group),
-            Change::Settled { group, epoch } => self.settled(group, epoch),
+            Change::Opened(group) => self.mark_opened(group),
+            Change::Settled { group, epoch } => self.mark_settled(group, epoch),
         };
         self.epoch += u64::from(has_changed);
         Ok(())
     }
 
-    fn begin(&mut self, layout: &Layout) -> Outcome {
+    fn initialize(&mut self, layout: &Layout) -> Outcome {
         layout.check().map_err(|error| Error::refused(error.to_string()))?;
         self.hosts = layout.hosts.iter().map(|host| (*host, HostEntry::default())).collect();
         let mut voters = Placement::new(layout.map_voters(), layout.map_voters(), self.epoch + 1);
@@ -95,7 +95,7 @@ impl Map {
         if !placement.is_majority(initial_members) {
             return Err(Error::unavailable("no majority of the partition's hosts answers"));
         }
-        if self.numbered >= NUMBERED_MAX {
+        if self.numbered >= ALLOCATED_GROUPS_MAX {
             return Err(Error::refused("all group numbers are used up"));
         }
         let group = GroupId(Self::FIRST_GROUP.0 + self.numbered);
@@ -147,26 +147,26 @@ impl Map {
         let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
         let left = self.active_hosts().filter(|other| *other != host).count();
         let too_few =
-            || format!("without host {host}, {left} hosts are left for {needed} copies; add one first");
+            || format!("without host {host}, {left} hosts are left for {needed} copies; add a host first");
         if left < needed { Err(Error::refused(too_few())) } else { Ok(()) }
     }
 
     fn begin_moves(&mut self, moves: &[Move]) -> Outcome {
         let mut groups = self.groups.clone();
         for &Move { group, from, to } in moves {
-            let wrong = |problem: &str| {
+            let reject = |problem: &str| {
                 let reason = format!("group {group} cannot move from host {from} to host {to}: {problem}");
                 Err(Error::refused(reason))
             };
-            let Some(placement) = groups.get_mut(&group) else { return wrong("there is no such group") };
+            let Some(placement) = groups.get_mut(&group) else { return reject("there is no such group") };
             if !self.hosts.contains_key(&to) {
                 return Err(no_host(to));
             }
             if self.is_draining(to) {
-                return wrong("that host is being drained; choose another");
+                return reject("that host is being drained; choose another");
             }
             if !placement.hosts().contains(&from) || placement.hosts().contains(&to) {
-                return wrong(&format!("it is {placement}; plan again"));
+                return reject(&format!("it is {placement}; plan again"));
             }
             if placement.stage == Stage::Bootstrapping {
                 return Err(Error::unavailable(format!("group {group} is being bootstrapped")));
@@ -210,8 +210,8 @@ impl Map {
         let new = self.allocate_group(&hosts, initial_members)?;
         self.groups.remove(&old);
         for MapEntry { group, split, .. } in &mut self.partitions {
-            let named = [group].into_iter().chain(split.as_mut().map(|split| &mut split.group));
-            named.filter(|group| **group == old).for_each(|group| *group = new);
+            let group_ids = [group].into_iter().chain(split.as_mut().map(|split| &mut split.group));
+            group_ids.filter(|group| **group == old).for_each(|group| *group = new);
         }
         Ok(true)
     }
@@ -221,7 +221,7 @@ impl Map {
         placement.map(|placement| placement.stage = to).is_some()
     }
 
-    fn opened(&mut self, group: GroupId) -> bool {
+    fn mark_opened(&mut self, group: GroupId) -> bool {
         if !self.advance(group, Stage::Opening, Stage::Serving) {
             return false;
         }
@@ -240,11 +240,11 @@ impl Map {
         true
     }
 
-    fn settled(&mut self, group: GroupId, epoch: u64) -> bool {
-        let awaits_it = |placement: &&mut Placement| {
+    fn mark_settled(&mut self, group: GroupId, epoch: u64) -> bool {
+        let awaits_report = |placement: &&mut Placement| {
             placement.epoch == epoch && placement.stage != Stage::Bootstrapping && !placement.is_settled()
         };
-        self.groups.get_mut(&group).filter(awaits_it).map(Placement::settle).is_some()
+        self.groups.get_mut(&group).filter(awaits_report).map(Placement::settle).is_some()
     }
 }
 

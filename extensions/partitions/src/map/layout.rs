@@ -27,26 +27,26 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn check(&self) -> Result<(), OptionError> {
-        let wrong = |option, problem: String| Err(OptionError::new(option, problem));
+        let reject = |option, problem: String| Err(OptionError::new(option, problem));
         let (hosts, copies) = (self.hosts.len(), self.copies);
         if !(1..=Membership::MEMBERS_MAX).contains(&hosts) || !self.hosts.is_sorted_by(|a, b| a < b) {
-            return wrong("hosts", format!("must name 1 to {} hosts, each once", Membership::MEMBERS_MAX));
+            return reject("hosts", format!("must name 1 to {} hosts, each once", Membership::MEMBERS_MAX));
         }
         if !(1..=hosts).contains(&copies) {
-            return wrong("copies", format!("is {copies}; it may be 1 to the number of hosts, {hosts}"));
+            return reject("copies", format!("is {copies}; it may be 1 to the number of hosts, {hosts}"));
         }
-        let most = Map::PARTITIONS_MAX;
+        let partitions_max = Map::PARTITIONS_MAX;
         match &self.scheme {
-            Scheme::Hash(count) if !(1..=most).contains(&(*count as usize)) => {
-                wrong("by_hash", format!("is {count}; it may be 1 to {most}"))
+            Scheme::Hash(count) if !(1..=partitions_max).contains(&(*count as usize)) => {
+                reject("by_hash", format!("is {count}; it may be 1 to {partitions_max}"))
             }
-            Scheme::Range(cuts) if cuts.len() >= most || !cuts.is_sorted_by(|a, b| a < b) => {
-                wrong("by_range", format!("must name fewer than {most} keys, each once"))
+            Scheme::Range(cuts) if cuts.len() >= partitions_max || !cuts.is_sorted_by(|a, b| a < b) => {
+                reject("by_range", format!("must name fewer than {partitions_max} keys, each once"))
             }
             Scheme::Range(cuts)
                 if !cuts.iter().all(|cut| (1..=Map::CUT_BYTES_MAX).contains(&cut.0.len())) =>
             {
-                wrong("by_range", format!("must name keys of at most {} bytes", Map::CUT_BYTES_MAX))
+                reject("by_range", format!("must name keys of at most {} bytes", Map::CUT_BYTES_MAX))
             }
             _ => Ok(()),
         }

@@ -76,10 +76,10 @@ impl StateMachine for MapMachine {
         changes: impl Iterator<Item = Result<(ApplyContext, Change), Failure>>,
         reply: impl FnMut(Self::Response),
     ) -> Result<(), Failure> {
-        let answers = changes.map(|change| change.map(|(at, change)| self.apply(at, change)));
-        let answers = answers.collect::<Result<Vec<_>, _>>()?;
+        let responses = changes.map(|change| change.map(|(at, change)| self.apply(at, change)));
+        let responses = responses.collect::<Result<Vec<_>, _>>()?;
         self.latest.offer(self.map.clone());
-        answers.into_iter().for_each(reply);
+        responses.into_iter().for_each(reply);
         Ok(())
     }
 

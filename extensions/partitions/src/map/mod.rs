@@ -54,7 +54,7 @@ impl MapEntry {
     }
 }
 
-/// A split in progress.
+/// A split in progress: the keys from `at` on (the upper half of the range) move to a new group.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Split {
@@ -139,7 +139,7 @@ impl Map {
     }
 
     /// Returns true if the map has allocated this group id, even if it has since abandoned the group.
-    pub(crate) fn has_numbered(&self, group: GroupId) -> bool {
+    pub(crate) fn has_allocated(&self, group: GroupId) -> bool {
         group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < self.numbered)
     }
 

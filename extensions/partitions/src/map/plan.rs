@@ -34,18 +34,18 @@ impl Plan {
     /// Computes the plan for `map`. Moves in progress count as complete; groups that are still bootstrapping are not moved.
     pub fn of(map: &Map) -> Self {
         let mut draft = Draft::of(map);
-        let before = draft.held.clone();
+        let before = draft.groups_by_host.clone();
         draft.drain();
         while draft.rebalance_one() {}
         let mut moves: Vec<Move> = votes_to_move(map).collect();
         // Derive the moves from the difference, so that a replica that the draft moved twice is moved once.
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
-            let gone = placement.hosts().iter().copied().filter(|host| !draft.holds(*host, group));
+            let sources = placement.hosts().iter().copied().filter(|host| !draft.holds(*host, group));
             let new =
                 map.hosts().filter(|host| draft.holds(*host, group) && !placement.hosts().contains(host));
-            moves.extend(gone.zip(new).map(|(from, to)| Move { group, from, to }));
+            moves.extend(sources.zip(new).map(|(from, to)| Move { group, from, to }));
         }
-        let loads = before.iter().map(|(host, held)| (*host, (held.len(), draft.load(*host)))).collect();
+        let loads = before.iter().map(|(host, groups)| (*host, (groups.len(), draft.load(*host)))).collect();
         Self { moves, loads }
     }
 
@@ -65,36 +65,36 @@ fn votes_to_move(map: &Map) -> impl Iterator<Item = Move> {
 /// The working assignment of groups to hosts while a plan is computed.
 struct Draft<'a> {
     map: &'a Map,
-    held: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    groups_by_host: BTreeMap<NodeId, BTreeSet<GroupId>>,
 }
 
 impl<'a> Draft<'a> {
     fn of(map: &'a Map) -> Self {
-        let mut held: BTreeMap<_, _> = map.hosts().map(|host| (host, BTreeSet::new())).collect();
+        let mut groups_by_host: BTreeMap<_, _> = map.hosts().map(|host| (host, BTreeSet::new())).collect();
         for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
             for host in placement.hosts() {
-                held.entry(*host).or_default().insert(group);
+                groups_by_host.entry(*host).or_default().insert(group);
             }
         }
-        Self { map, held }
+        Self { map, groups_by_host }
     }
 
     fn load(&self, host: NodeId) -> usize {
-        self.held.get(&host).map_or(0, BTreeSet::len)
+        self.groups_by_host.get(&host).map_or(0, BTreeSet::len)
     }
 
     fn holds(&self, host: NodeId, group: GroupId) -> bool {
-        self.held.get(&host).is_some_and(|held| held.contains(&group))
+        self.groups_by_host.get(&host).is_some_and(|groups| groups.contains(&group))
     }
 
     fn movable(&self, host: NodeId) -> impl Iterator<Item = GroupId> + '_ {
-        let held = self.held.get(&host).into_iter().flatten().copied();
-        held.filter(|group| self.map.stage(*group) != Some(Stage::Bootstrapping))
+        let groups = self.groups_by_host.get(&host).into_iter().flatten().copied();
+        groups.filter(|group| self.map.stage(*group) != Some(Stage::Bootstrapping))
     }
 
-    fn shift(&mut self, Move { group, from, to }: Move) {
-        self.held.entry(from).or_default().remove(&group);
-        self.held.entry(to).or_default().insert(group);
+    fn apply_move(&mut self, Move { group, from, to }: Move) {
+        self.groups_by_host.entry(from).or_default().remove(&group);
+        self.groups_by_host.entry(to).or_default().insert(group);
     }
 
     fn drain(&mut self) {
@@ -103,7 +103,7 @@ impl<'a> Draft<'a> {
             for group in self.movable(from).collect::<Vec<_>>() {
                 let free = map.active_hosts().filter(|host| !self.holds(*host, group));
                 if let Some(to) = free.min_by_key(|host| self.load(*host)) {
-                    self.shift(Move { group, from, to });
+                    self.apply_move(Move { group, from, to });
                 }
             }
         }
@@ -119,7 +119,7 @@ impl<'a> Draft<'a> {
             let group = self.movable(from).find(|group| !self.holds(to, *group))?;
             Some(Move { group, from, to })
         });
-        found.map(|step| self.shift(step)).is_some()
+        found.map(|step| self.apply_move(step)).is_some()
     }
 }
 

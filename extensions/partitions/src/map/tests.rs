@@ -60,7 +60,7 @@ fn any_change(map: &Map, prng: &mut Prng) -> Change {
 
 /// Returns the invariant that a change has violated, if any.
 fn violation(old: &Map, new: &Map, change: &Change, outcome: &Result<(), Error>) -> Option<&'static str> {
-    let named =
+    let referenced_groups =
         new.partitions.iter().flat_map(|it| it.split.iter().map(|split| split.group).chain([it.group]));
     let is_sound = |it: &Placement| {
         let replicas: BTreeSet<NodeId> = it.replicas().collect();
@@ -76,9 +76,9 @@ fn violation(old: &Map, new: &Map, change: &Change, outcome: &Result<(), Error>)
     let rules = [
         (covers_all_keys(new), "ranges overlap, or leave a gap"),
         (outcome.is_ok() || old == new, "a refused change has had an effect"),
-        ((old == new) == (old.epoch == new.epoch), "two maps have one epoch, or one map two"),
+        ((old == new) == (old.epoch == new.epoch), "the epoch does not change exactly when the map changes"),
         (
-            named.chain([GroupId::ZERO]).collect::<BTreeSet<_>>().iter().eq(new.groups.keys()),
+            referenced_groups.chain([GroupId::ZERO]).collect::<BTreeSet<_>>().iter().eq(new.groups.keys()),
             "the groups differ from those that the partitions name",
         ),
         (new.groups.values().all(is_sound), "a group has other than three hosts, or unknown ones"),
@@ -102,7 +102,10 @@ fn random_run(seed: u64) -> Result<Map, String> {
 #[test]
 fn map_random_changes_keep_invariants() {
     let maps = (0..20).map(|seed| random_run(seed).unwrap());
-    assert!(maps.map(|map| map.partitions.len()).max() > Some(2), "too little has happened");
+    assert!(
+        maps.map(|map| map.partitions.len()).max() > Some(2),
+        "no random run has produced more than 2 partitions"
+    );
     for bug in ["map/open-group-given-up", "map/old-range-kept"] {
         mutation::ON.set(Some(bug));
         assert!((0..40).any(|seed| random_run(seed).is_err()), "{bug}");

@@ -15,15 +15,18 @@ use crate::shard::transfer::Step;
 
 /// Reports the bootstrap as complete once every initial member has applied an entry. A member without an entry needs a response from
 /// every other member, so the failure of another member would cost the group 2 members.
-pub(super) async fn report<S: Partition>(context: &HostContext<S>, group: GroupId) -> Result<(), Error> {
+pub(super) async fn report_bootstrapped<S: Partition>(
+    context: &HostContext<S>,
+    group: GroupId,
+) -> Result<(), Error> {
     let map = context.latest.get();
     let Some(placement) = map.placement(group) else { return Ok(()) };
     if !context.presence(group).has_begun {
         take_step(context, group, Step::Mark).await?;
     }
-    let answers =
+    let presences =
         join_all(placement.initial_members().into_iter().map(|host| context.presence_at(host, group))).await;
-    if answers.into_iter().all(|presence| presence.is_some_and(|presence| presence.has_begun)) {
+    if presences.into_iter().all(|presence| presence.is_some_and(|presence| presence.has_begun)) {
         context.change(Change::Bootstrapped(group)).await?;
     }
     Ok(())

@@ -43,7 +43,7 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
 }
 
 /// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
-/// change, which the next audit reverts.
+/// change, which the reconciler's next periodic audit reverts.
 pub(super) async fn reconcile<S: Partition, M: StateMachine>(
     context: &HostContext<S>,
     group: GroupId,
@@ -67,7 +67,7 @@ pub(super) async fn reconcile<S: Partition, M: StateMachine>(
             steps.clear();
         }
         if steps.is_empty() {
-            return report(context, &map, group, replica, &members).await;
+            return report_settled(context, &map, group, replica, &members).await;
         }
         loop {
             let step = first_possible(context, &map, group, &steps).await?;
@@ -159,7 +159,7 @@ async fn change<M: StateMachine>(
 
 /// Reports the move as complete, after which hosts remove their logs. An engine may use an uncommitted membership, so a barrier entry
 /// is committed first.
-async fn report<S: Partition, M: StateMachine>(
+async fn report_settled<S: Partition, M: StateMachine>(
     context: &HostContext<S>,
     map: &Map,
     group: GroupId,

@@ -43,13 +43,13 @@ enum Job {
     Rebootstrap(GroupId),
     /// Open an initial partition.
     Open(GroupId),
-    /// Transfer the upper half of the group to its new group.
+    /// Transfer the keys from the split key on to the split's new group.
     Split(GroupId),
     /// Change the group's membership to match the map.
     Members(GroupId),
 }
 
-/// A class of jobs with its own concurrency limit. The keys of a sealed half are unavailable, so a split must not wait behind moves.
+/// A class of jobs with its own concurrency limit. The keys that a split transfers are unavailable, so a split must not wait behind moves.
 #[derive(Clone, Copy)]
 enum Queue {
     Splits,
@@ -96,7 +96,7 @@ impl Job {
     async fn execute<S: Partition>(self, router: Arc<Router<S>>) -> Result<(), Error> {
         let context = &*router.context;
         match self {
-            Self::Bootstrap(group) => bootstrap::report(context, group).await,
+            Self::Bootstrap(group) => bootstrap::report_bootstrapped(context, group).await,
             Self::Rebootstrap(group) => bootstrap::replace(context, group).await,
             Self::Open(group) => bootstrap::open(context, group).await,
             Self::Split(group) => split::run(&router, group).await,
@@ -127,7 +127,7 @@ impl fmt::Display for Job {
 pub(crate) struct Reconciler<S: Partition> {
     router: Arc<Router<S>>,
     /// The pending jobs, each with the earliest time of its next attempt.
-    open: BTreeMap<Job, Time>,
+    pending_jobs: BTreeMap<Job, Time>,
     running: BTreeSet<Job>,
     work: FuturesUnordered<BoxFuture<'static, (Job, Result<(), Error>)>>,
     /// The last logged error of each failing job.
@@ -136,8 +136,8 @@ pub(crate) struct Reconciler<S: Partition> {
 
 impl<S: Partition> Reconciler<S> {
     pub(crate) fn new(router: Arc<Router<S>>) -> Self {
-        let (open, running, last_errors) = Default::default();
-        Self { router, open, running, work: FuturesUnordered::new(), last_errors }
+        let (pending_jobs, running, last_errors) = Default::default();
+        Self { router, pending_jobs, running, work: FuturesUnordered::new(), last_errors }
     }
 
     /// Runs jobs until the partitions stop.
@@ -151,26 +151,30 @@ impl<S: Partition> Reconciler<S> {
                 audit_at = context.after(AUDIT_EVERY);
             }
             if is_outdated || is_audit {
-                self.review(&map, is_audit);
+                self.refresh_jobs(&map, is_audit);
             }
-            self.begin_due();
+            self.start_due_jobs();
             // There is no notification of leader changes, so pending jobs are polled.
-            let poll_at =
-                if self.open.is_empty() { audit_at } else { context.after(context.config.probe_timeout / 8) };
+            let poll_at = if self.pending_jobs.is_empty() {
+                audit_at
+            } else {
+                context.after(context.config.probe_timeout / 8)
+            };
             let newer = context.map_where(poll_at, |newer| newer.epoch() > map.epoch());
-            let ended = unless(self.next_ends(), newer).await.transpose()?.is_none();
+            let ended = unless(self.collect_finished_jobs(), newer).await.transpose()?.is_none();
             let latest = context.latest.get();
-            is_outdated =
-                ended || latest.epoch() > map.epoch() || self.open.contains_key(&Job::Members(GroupId::ZERO));
+            is_outdated = ended
+                || latest.epoch() > map.epoch()
+                || self.pending_jobs.contains_key(&Job::Members(GroupId::ZERO));
             map = latest;
         }
     }
 
     /// Recomputes the pending jobs. An audit also checks the membership of groups that the map shows as settled.
-    fn review(&mut self, map: &Map, is_audit: bool) {
+    fn refresh_jobs(&mut self, map: &Map, is_audit: bool) {
         let context = &*self.router.context;
         let mut jobs = Job::all_in(map);
-        let is_suspect = |group: GroupId| is_audit || self.open.contains_key(&Job::Members(group));
+        let is_suspect = |group: GroupId| is_audit || self.pending_jobs.contains_key(&Job::Members(group));
         for (group, placement) in
             map.groups().filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
         {
@@ -188,22 +192,22 @@ impl<S: Partition> Reconciler<S> {
             }
         }
         jobs.retain(|job| map.placement(job.led_by()).is_some_and(|led| led.has_replica_on(context.id)));
-        let due = |job: Job| match (self.open.get(&job), job) {
+        let due = |job: Job| match (self.pending_jobs.get(&job), job) {
             (Some(due), _) => *due,
             (None, Job::Rebootstrap(_)) => context.after(context.config.founding_timeout),
             (None, _) => Time::ZERO,
         };
-        self.open = jobs.into_iter().map(|job| (job, due(job))).collect();
-        self.last_errors.retain(|job, _| self.open.contains_key(job));
+        self.pending_jobs = jobs.into_iter().map(|job| (job, due(job))).collect();
+        self.last_errors.retain(|job, _| self.pending_jobs.contains_key(job));
     }
 
     /// Starts the due jobs, longest waiting first, so that failing jobs do not starve others.
-    fn begin_due(&mut self) {
+    fn start_due_jobs(&mut self) {
         let context = &*self.router.context;
         let now = context.clock.now();
-        let due = self.open.iter().filter(|(job, due)| **due <= now && !self.running.contains(job));
+        let due = self.pending_jobs.iter().filter(|(job, due)| **due <= now && !self.running.contains(job));
         let mut due: Vec<(Time, Job)> = due.map(|(job, due)| (*due, *job)).collect();
-        // A split that was attempted before has priority: it may have sealed its half.
+        // A split that was attempted before has priority: the old group may already have stopped serving the keys to transfer.
         due.sort_unstable_by_key(|&(due, job)| {
             (!matches!(job, Job::Split(_)) || due == Time::ZERO, due, job)
         });
@@ -221,19 +225,19 @@ impl<S: Partition> Reconciler<S> {
         }
     }
 
-    /// Waits for a job to end, and then collects all ended jobs, so that one review covers them.
-    async fn next_ends(&mut self) {
+    /// Waits for a job to end, and then collects all ended jobs, so that one call of `refresh_jobs` covers them.
+    async fn collect_finished_jobs(&mut self) {
         let Some((job, outcome)) = self.work.next().await else { return pending().await };
-        self.ended(job, outcome);
+        self.record_outcome(job, outcome);
         while let Some(Some((job, outcome))) = self.work.next().now_or_never() {
-            self.ended(job, outcome);
+            self.record_outcome(job, outcome);
         }
     }
 
-    fn ended(&mut self, job: Job, outcome: Result<(), Error>) {
+    fn record_outcome(&mut self, job: Job, outcome: Result<(), Error>) {
         let context = &*self.router.context;
         self.running.remove(&job);
-        self.open.entry(job).and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
+        self.pending_jobs.entry(job).and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
         if let Err(error) = outcome
             && self.last_errors.insert(job, error.clone()).as_ref() != Some(&error)
         {

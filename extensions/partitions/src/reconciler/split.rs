@@ -1,4 +1,7 @@
-//! The steps of a split after its new group is bootstrapped: seal, transfer, release, report. The upper half is in a group's log at all times.
+//! The steps of a split after its new group is bootstrapped: seal, transfer, release, report.
+//!
+//! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group stops serving those keys and sets their state
+//! aside. To *release* it, the old group drops that state once the new group has it. The upper half is in a group's log at all times.
 
 use bytes::Bytes;
 use consensus_api::{GroupId, Payload};
@@ -56,9 +59,11 @@ async fn transfer_half<S: Partition>(
     let context = &*router.context;
     let replica = context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
     let sealed = replica.read(move |shard| shard.sealed_for(new_group)).await?;
-    let sealed =
-        sealed.map_err(|failure| Error::refused(format!("the half cannot be written: {failure}")))?;
-    let (version, bytes) = sealed.ok_or_else(|| Error::unavailable("another host has released the half"))?;
+    let sealed = sealed.map_err(|failure| {
+        Error::refused(format!("the upper half of the split cannot be encoded: {failure}"))
+    })?;
+    let (version, bytes) =
+        sealed.ok_or_else(|| Error::unavailable("another host has released the upper half of the split"))?;
     let manifest = Manifest::of(upper, version, &bytes);
     let capacity = replica.command_bytes_max().saturating_sub(CHUNK_OVERHEAD_BYTES);
     let chunk_bytes = context.config.piece_bytes_max.min(capacity).max(1);
@@ -81,5 +86,5 @@ async fn send_step<S: Partition>(router: &Router<S>, group: GroupId, step: &Step
     let (context, bytes) = (&*router.context, step_bytes(step).map_err(Error::unreadable)?);
     let shard_command = ShardCommand::<S::Command>::decode(bytes.clone()).map_err(Error::unreadable)?;
     let (map, deadline) = (context.latest.get(), context.after(context.config.request_deadline));
-    progress_of(router.ask(&map, group, shard_command, &bytes, deadline).await?)
+    progress_of(router.send_to_group(&map, group, shard_command, &bytes, deadline).await?)
 }

@@ -14,7 +14,7 @@ use crate::rpc::message::{CallId, Incarnation};
 /// Maximum number of commands recorded for one caller.
 pub(super) const CALLS_MAX: usize = 1 << 16;
 /// Maximum bytes of responses cached for one caller.
-pub(super) const ANSWER_BYTES_MAX: usize = 16 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The received commands of each calling host, with their cached responses.
 #[derive(Default)]
@@ -27,14 +27,15 @@ struct Caller {
     incarnation: Incarnation,
     /// Calls with lower numbers are ignored.
     floor: u64,
-    taken: BTreeMap<u64, Option<Frame>>,
-    answer_bytes: usize,
+    /// The admitted calls by number, each with its response if that is cached.
+    admitted: BTreeMap<u64, Option<Frame>>,
+    response_bytes: usize,
 }
 
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
     New,
-    Answered(Frame),
+    Cached(Frame),
     /// The call is still in flight, or its record or response is not cached.
     Ignored,
 }
@@ -52,37 +53,37 @@ impl DedupTable {
         if id.incarnation < caller.incarnation || id.number < caller.floor {
             return Admission::Ignored;
         }
-        if let Some(answer) = caller.taken.get(&id.number) {
-            return answer.clone().map_or(Admission::Ignored, Admission::Answered);
+        if let Some(response) = caller.admitted.get(&id.number) {
+            return response.clone().map_or(Admission::Ignored, Admission::Cached);
         }
-        caller.taken.insert(id.number, None);
-        caller.forget_below(floor);
+        caller.admitted.insert(id.number, None);
+        caller.evict_below(floor);
         Admission::New
     }
 
-    /// Caches the response to an admitted call, if it fits into `ANSWER_BYTES_MAX`.
-    pub(crate) fn answered(&mut self, from: NodeId, id: CallId, answer: &Frame) {
+    /// Caches the response to an admitted call, if it fits into `RESPONSE_BYTES_MAX`.
+    pub(crate) fn cache_response(&mut self, from: NodeId, id: CallId, response: &Frame) {
         let Some(caller) = self.callers.get_mut(&from).filter(|caller| caller.incarnation == id.incarnation)
         else {
             return;
         };
-        if let Some(kept @ None) = caller.taken.get_mut(&id.number)
-            && caller.answer_bytes + answer.len() <= ANSWER_BYTES_MAX
+        if let Some(cached @ None) = caller.admitted.get_mut(&id.number)
+            && caller.response_bytes + response.len() <= RESPONSE_BYTES_MAX
         {
-            caller.answer_bytes += answer.len();
-            *kept = Some(answer.clone());
+            caller.response_bytes += response.len();
+            *cached = Some(response.clone());
         }
     }
 }
 
 impl Caller {
-    fn forget_below(&mut self, floor: u64) {
+    fn evict_below(&mut self, floor: u64) {
         self.floor = self.floor.max(floor);
-        while let (count, Some(oldest)) = (self.taken.len(), self.taken.first_entry())
+        while let (count, Some(oldest)) = (self.admitted.len(), self.admitted.first_entry())
             && (*oldest.key() < self.floor || count > CALLS_MAX)
         {
             self.floor = self.floor.max(oldest.key().saturating_add(1));
-            self.answer_bytes -= oldest.remove().map_or(0, |answer| answer.len());
+            self.response_bytes -= oldest.remove().map_or(0, |response| response.len());
         }
     }
 }

@@ -52,6 +52,7 @@ impl Kind {
 /// The state of a group's replica on one host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Presence {
+    /// True if the host runs a replica of the group.
     pub(crate) runs: bool,
     /// True if the replica has applied an entry.
     pub(crate) has_begun: bool,
@@ -71,7 +72,8 @@ pub(crate) enum Head {
         floor: u64,
         kind: Kind,
     },
-    Answer {
+    #[serde(rename = "Answer")]
+    Response {
         id: CallId,
         /// The incarnation that responds.
         #[serde(rename = "life")]

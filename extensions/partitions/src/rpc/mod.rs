@@ -38,25 +38,28 @@ pub(crate) struct Rpc {
 
 #[derive(Default)]
 struct Calls {
-    numbered: u64,
-    waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Answer>>,
+    last_number: u64,
+    waiting: BTreeMap<(NodeId, u64), oneshot::Sender<Response>>,
     /// For each host, the time at which the last call ended, and the incarnation that responded (`None` after a timeout).
     contacts: BTreeMap<NodeId, (Time, Option<Incarnation>)>,
 }
 
 /// The response to a call.
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) incarnation: Incarnation,
     pub(crate) leader: Option<NodeId>,
     pub(crate) outcome: Result<Bytes, Error>,
 }
 
 /// A guard that removes a call from `Calls::waiting` when it is dropped.
-struct Waiting<'a>(&'a Rpc, (NodeId, u64));
+struct Waiting<'a> {
+    rpc: &'a Rpc,
+    call: (NodeId, u64),
+}
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.calls().waiting.remove(&self.1);
+        self.rpc.calls().waiting.remove(&self.call);
     }
 }
 
@@ -79,11 +82,11 @@ impl Rpc {
         self.incarnation.get().copied()
     }
 
-    pub(crate) fn begin(&self, incarnation: Incarnation) {
+    pub(crate) fn set_incarnation(&self, incarnation: Incarnation) {
         self.incarnation.get_or_init(|| incarnation);
     }
 
-    /// Returns the channel to the host, and ends all pending calls.
+    /// Drops the channel, so that the host can open it again, and ends all pending calls.
     pub(crate) fn close(&self) {
         *self.channel() = None;
         self.calls().waiting.clear();
@@ -107,14 +110,14 @@ impl Rpc {
     }
 
     /// Delivers a response to its call, if the call is still pending.
-    pub(crate) fn answered(&self, from: NodeId, id: CallId, answer: Answer) {
+    pub(crate) fn deliver_response(&self, from: NodeId, id: CallId, response: Response) {
         let mut calls = self.calls();
         if self.incarnation() == Some(id.incarnation)
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
-            calls.contacts.insert(from, (self.clock.now(), Some(answer.incarnation)));
+            calls.contacts.insert(from, (self.clock.now(), Some(response.incarnation)));
             // The caller may have just been cancelled.
-            let _ = caller.send(answer);
+            let _ = caller.send(response);
         }
     }
 
@@ -126,14 +129,14 @@ impl Rpc {
 
     /// Returns true if the last call to `host` timed out recently.
     pub(crate) fn is_suspected(&self, host: NodeId) -> bool {
-        let lately = |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
-        matches!(self.calls().contacts.get(&host), Some((at, None)) if lately(*at))
+        let is_recent = |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
+        matches!(self.calls().contacts.get(&host), Some((at, None)) if is_recent(*at))
     }
 
     pub(crate) async fn probe(&self, host: NodeId, group: GroupId) -> Result<(Incarnation, Presence), Error> {
         let deadline = self.clock.now() + self.probe_timeout;
-        let answer = self.call(host, Kind::Probe(group), Bytes::new(), deadline).await?;
-        Ok((answer.incarnation, Presence::decode(answer.outcome?).map_err(Error::unreadable)?))
+        let response = self.call(host, Kind::Probe(group), Bytes::new(), deadline).await?;
+        Ok((response.incarnation, Presence::decode(response.outcome?).map_err(Error::unreadable)?))
     }
 
     /// Sends a call and waits for its response. A command that was sent and has no response by the deadline fails with an unknown outcome.
@@ -143,12 +146,12 @@ impl Rpc {
         kind: Kind,
         body: Bytes,
         deadline: Time,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Response, Error> {
         let incarnation =
             self.incarnation().ok_or_else(|| Error::unavailable("this host has not synced the map yet"))?;
-        let (sender, mut answer) = oneshot::channel();
-        let (number, floor) = self.calls().begin(to, sender);
-        let _waiting = Waiting(self, (to, number));
+        let (sender, mut response) = oneshot::channel();
+        let (number, floor) = self.calls().register(to, sender);
+        let _waiting = Waiting { rpc: self, call: (to, number) };
         let frame = Head::Call { id: CallId { incarnation, number }, floor, kind }.frame(body);
         if frame.len() > self.frame_bytes_max {
             return Err(Error::too_large(frame.len(), self.frame_bytes_max));
@@ -159,8 +162,8 @@ impl Rpc {
         let mut resend_after = self.probe_timeout / 4;
         loop {
             let again_at = deadline.min(self.clock.now() + resend_after);
-            match unless(sleep_until(&*self.clock, again_at), &mut answer).await {
-                Some(Ok(answer)) => return Ok(answer),
+            match unless(sleep_until(&*self.clock, again_at), &mut response).await {
+                Some(Ok(response)) => return Ok(response),
                 None if again_at < deadline => _ = self.send(to, kind.lane(), frame.clone()),
                 None | Some(Err(_)) => break,
             }
@@ -182,10 +185,10 @@ impl Rpc {
 
 impl Calls {
     /// Registers a call. Returns its number, and the lowest pending number for the same host.
-    fn begin(&mut self, to: NodeId, caller: oneshot::Sender<Answer>) -> (u64, u64) {
-        self.numbered += 1;
-        self.waiting.insert((to, self.numbered), caller);
+    fn register(&mut self, to: NodeId, caller: oneshot::Sender<Response>) -> (u64, u64) {
+        self.last_number += 1;
+        self.waiting.insert((to, self.last_number), caller);
         let lowest = self.waiting.range((to, 0)..).next();
-        (self.numbered, lowest.map_or(self.numbered, |((_, number), _)| *number))
+        (self.last_number, lowest.map_or(self.last_number, |((_, number), _)| *number))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use consensus_api::Prng;
 
-use super::dedup::{ANSWER_BYTES_MAX, Admission, CALLS_MAX, DedupTable};
+use super::dedup::{Admission, CALLS_MAX, DedupTable, RESPONSE_BYTES_MAX};
 use super::*;
 
 const CALLER: NodeId = NodeId(1);
@@ -13,7 +13,7 @@ const fn id(incarnation: u64, number: u64) -> CallId {
     CallId { incarnation: Incarnation(incarnation), number }
 }
 
-fn answer_to(from: NodeId, id: CallId) -> Frame {
+fn response_to(from: NodeId, id: CallId) -> Frame {
     Frame { head: format!("{from} {id:?}").into(), body: Bytes::new() }
 }
 
@@ -21,46 +21,47 @@ fn answer_to(from: NodeId, id: CallId) -> Frame {
 fn dedup_random_frames_admits_each_call_once() {
     for seed in 0..50 {
         let (mut dedup, mut prng) = (DedupTable::default(), Prng(seed));
-        let (mut taken, mut repeated) = (BTreeSet::new(), 0);
+        let (mut admitted, mut repeated) = (BTreeSet::new(), 0);
         for time in 0..400 {
             let (from, incarnation, number) =
                 (NodeId(prng.below(2)), (time + prng.below(40)) / 150, time / 10 + prng.below(8));
             let call = id(incarnation, number);
             match dedup.admit(from, call, number.saturating_sub(prng.below(20))) {
-                Admission::New => assert!(taken.insert((from, incarnation, number)), "seed {seed}"),
-                Admission::Answered(answer) => {
-                    assert_eq!(answer, answer_to(from, call));
+                Admission::New => assert!(admitted.insert((from, incarnation, number)), "seed {seed}"),
+                Admission::Cached(response) => {
+                    assert_eq!(response, response_to(from, call));
                     repeated += 1;
                 }
                 Admission::Ignored => {}
             }
             if let Some(&(from, incarnation, number)) =
-                taken.iter().nth(prng.below(taken.len() as u64) as usize)
+                admitted.iter().nth(prng.below(admitted.len() as u64) as usize)
             {
-                dedup.answered(from, id(incarnation, number), &answer_to(from, id(incarnation, number)));
+                dedup.cache_response(
+                    from,
+                    id(incarnation, number),
+                    &response_to(from, id(incarnation, number)),
+                );
             }
         }
-        assert!(taken.len() > 20 && repeated > 0, "seed {seed}: too little has happened");
+        assert!(admitted.len() > 20 && repeated > 0, "seed {seed}: too few calls were admitted or repeated");
     }
 }
 
 #[test]
 fn dedup_over_limit_evicts_and_ignores() {
     let mut dedup = DedupTable::default();
-    let large = Frame { head: Bytes::new(), body: vec![0; ANSWER_BYTES_MAX].into() };
+    let large = Frame { head: Bytes::new(), body: vec![0; RESPONSE_BYTES_MAX].into() };
     for number in 0..2 {
         assert_eq!(dedup.admit(CALLER, id(1, number), 0), Admission::New);
-        dedup.answered(CALLER, id(1, number), &large);
+        dedup.cache_response(CALLER, id(1, number), &large);
     }
-    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Answered(_)));
+    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Cached(_)));
     assert!(matches!(dedup.admit(CALLER, id(1, 1), 0), Admission::Ignored));
     assert!((2..=CALLS_MAX as u64).all(|number| dedup.admit(CALLER, id(1, number), 0) == Admission::New));
     assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), Admission::Ignored));
-    dedup.answered(CALLER, id(1, 2), &large);
-    assert!(
-        matches!(dedup.admit(CALLER, id(1, 2), 0), Admission::Answered(_)),
-        "eviction has freed the cache"
-    );
+    dedup.cache_response(CALLER, id(1, 2), &large);
+    assert!(matches!(dedup.admit(CALLER, id(1, 2), 0), Admission::Cached(_)), "eviction has freed the cache");
 }
 
 #[test]
@@ -70,7 +71,7 @@ fn head_encoding_is_stable_and_damage_never_panics() {
         floor: 9,
         kind: Kind::Command { group: GroupId(5), to: Incarnation(4) },
     };
-    let answer = Head::Answer {
+    let response = Head::Response {
         id: id(7, 1),
         incarnation: Incarnation(4),
         leader: Some(NodeId(2)),
@@ -79,7 +80,7 @@ fn head_encoding_is_stable_and_damage_never_panics() {
     let mut prng = Prng(1);
     for (head, bytes) in [
         (call, &b"\x01\x00\x07\xac\x02\x09\x03\x05\x04"[..]),
-        (answer, b"\x01\x01\x07\x01\x04\x01\x02\x01\x03\x01x"),
+        (response, b"\x01\x01\x07\x01\x04\x01\x02\x01\x03\x01x"),
     ] {
         let frame = head.frame(Bytes::new());
         assert_eq!((&frame.head[..], Head::of(&frame)), (bytes, Some(head.clone())));

@@ -1,5 +1,8 @@
 //! [`Shard`]: the state machine of a partition's group. It wraps the user's state machine, and decides by its own log which keys to serve.
 //!
+//! A split moves the state of the keys from the split key on (the *half*) to a new group. The old group first *seals* the half: it stops
+//! serving those keys, and sets their state aside. A group *opens* when it starts to serve.
+//!
 //! At most one group serves a key, whatever any map says. A group gets keys only when it opens, a new group opens only with a half that
 //! an old group has sealed, and the old group never serves sealed keys again.
 
@@ -51,7 +54,7 @@ impl<S: Partition> Shard<S> {
         self.version
     }
 
-    pub(crate) fn answer(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
+    pub(crate) fn query(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
         let mut is_served = self.span().is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
         if is_served { Reply::Done(self.state.query(shard_query.query)) } else { Reply::Elsewhere }

@@ -11,6 +11,7 @@ use crate::shard::Shard;
 use crate::shard::transfer::{Progress, Step};
 use crate::span::Span;
 
+// The first byte of an encoded command or response: a user's payload, an internal step, or `Reply::Elsewhere`.
 const USER: u8 = 0;
 const STEP: u8 = 1;
 const ELSEWHERE: u8 = 2;
@@ -175,7 +176,7 @@ impl<S: Partition> Request<S> for ShardQuery<S::Query> {
 
     async fn execute(self, replica: &Node<Shard<S>>) -> Result<Reply<S::Answer>, Error> {
         let level = if self.is_stale { ReadLevel::AtLeast(Index::ZERO) } else { ReadLevel::Linearizable };
-        Ok(replica.read_at(level, move |shard| shard.answer(self)).await?)
+        Ok(replica.read_at(level, move |shard| shard.query(self)).await?)
     }
 }
 
@@ -191,9 +192,9 @@ pub(crate) enum Reply<T> {
 impl<T: Payload> Payload for Reply<T> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         match self {
-            Self::Done(answer) => {
+            Self::Done(output) => {
                 out.put_u8(USER);
-                answer.encode(out)
+                output.encode(out)
             }
             Self::Step(progress) => {
                 out.put_u8(STEP);

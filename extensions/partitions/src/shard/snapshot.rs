@@ -1,4 +1,4 @@
-//! The snapshot of a [`Shard`].
+//! The snapshot of a [`Shard`]. The *sealed half* is the state that a split has set aside, until its new group has received it.
 //!
 //! ```text
 //!  0                                                        a group that has received nothing

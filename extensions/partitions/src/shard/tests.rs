@@ -1,4 +1,6 @@
 //! Tests of a split between 2 shards with duplicate, late and interleaved steps, and of the shard's encodings.
+//!
+//! The old shard *seals* the *half* (it stops serving the keys from `m` on), sends it in chunks, and *releases* (drops) it.
 
 use bytes::Bytes;
 use consensus_api::{Index, LogTime, Payload, Prng, Snapshot};
@@ -32,8 +34,8 @@ fn append(shard: &mut Shard<Table>, keys: &[&str], value: u64) -> Reply<usize> {
     shard.apply(AT, ShardCommand::decode(command_bytes(&command).unwrap()).unwrap())
 }
 
-fn ask(shard: &Shard<Table>, lookup: &Lookup, span: Option<&Span>) -> Reply<Rows> {
-    shard.answer(ShardQuery::decode(query_bytes(lookup, span, false).unwrap()).unwrap())
+fn run_query(shard: &Shard<Table>, lookup: &Lookup, span: Option<&Span>) -> Reply<Rows> {
+    shard.query(ShardQuery::decode(query_bytes(lookup, span, false).unwrap()).unwrap())
 }
 
 fn snapshot(shard: &Shard<Table>) -> Vec<u8> {
@@ -52,7 +54,7 @@ fn restored(shard: &Shard<Table>) -> Shard<Table> {
 /// Returns a shard that held `a`, `m` and `z`, and has sealed the keys from `m` on.
 fn sealed() -> Shard<Table> {
     let mut shard = empty();
-    assert_eq!(append(&mut shard, &["a"], 0), Reply::Elsewhere, "it has not opened");
+    assert_eq!(append(&mut shard, &["a"], 0), Reply::Elsewhere, "the shard has not opened");
     step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
     assert_eq!(append(&mut shard, &["a", "m", "z"], 1), Reply::Done(0));
     assert_eq!(step(&mut shard, &Step::Seal { at: "m".into(), to: NEW_GROUP }), Progress::Sealed);
@@ -65,9 +67,9 @@ fn seal_rejects_keys_and_keeps_half_until_release() {
     step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
     assert_eq!(append(&mut shard, &["a", "m"], 2), Reply::Elsewhere);
     assert_eq!(append(&mut shard, &["a"], 3), Reply::Done(1), "the refused command has done nothing");
-    assert_eq!(ask(&shard, &Lookup::Last("m".into()), None), Reply::Elsewhere);
+    assert_eq!(run_query(&shard, &Lookup::Last("m".into()), None), Reply::Elsewhere);
     assert_eq!(
-        ask(&shard, &Lookup::Rows(KeyRange::all()), Some(&Span::Range(KeyRange::all()))),
+        run_query(&shard, &Lookup::Rows(KeyRange::all()), Some(&Span::Range(KeyRange::all()))),
         Reply::Elsewhere
     );
     let next = Step::Seal { at: "c".into(), to: GroupId(3) };
@@ -126,7 +128,7 @@ fn take_damaged_half_is_rejected_and_failed_restore_stops_replica() {
 /// Logs and snapshots of released versions hold these bytes.
 #[test]
 fn encoding_matches_released_bytes() {
-    assert_eq!(snapshot(&empty()), [0, 0], "a node takes it for no state");
+    assert_eq!(snapshot(&empty()), [0, 0], "a node treats an all-zero snapshot as no state");
     let header = b"\x01\x09\0\0\0\0\0\0\0\x01\x00\x00\x01\x01m\x01\x02\x00";
     let half = b"\x09\0\0\0\0\0\0\0\x02\x01m\x01\x01\x01z\x01\x01";
     assert_eq!(snapshot(&sealed()), [&header[..], half, b"\x01\x01a\x01\x01"].concat());
@@ -158,7 +160,7 @@ fn decode_damaged_bytes_never_panics() {
             .iter()
             .count();
         decoded +=
-            ShardQuery::decode(bytes.clone()).map(|shard_query| shard.answer(shard_query)).iter().count();
+            ShardQuery::decode(bytes.clone()).map(|shard_query| shard.query(shard_query)).iter().count();
         decoded += Reply::<Rows>::decode(bytes).iter().count();
     }
     assert!((200..2000).contains(&decoded), "{decoded}");

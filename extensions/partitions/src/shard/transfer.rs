@@ -1,5 +1,7 @@
 //! [`Step`]: the commands by which a group receives its keys, or transfers some to another group. Each command may arrive twice, late,
 //! and from several hosts concurrently.
+//!
+//! A *sealed half* is the state of the keys from a split key on, which the old group has stopped serving and keeps for the new group.
 
 use bytes::{Buf, Bytes};
 use consensus_api::{Failure, GroupId, Snapshot};
@@ -88,7 +90,7 @@ impl<S: Partition> Shard<S> {
             Step::Mark | Step::Require(_) => {}
             Step::Open(span) => _ = self.span.get_or_insert(span),
             Step::Seal { at, to } => return Ok(self.seal(&at, to)),
-            Step::Take { manifest, offset, bytes } => return self.take(manifest, offset, bytes),
+            Step::Take { manifest, offset, bytes } => return self.receive_chunk(manifest, offset, bytes),
             Step::Release(group) => _ = self.outgoing.take_if(|(to, _)| *to == group),
         }
         Ok(Progress::Done)
@@ -100,7 +102,9 @@ impl<S: Partition> Shard<S> {
             (_, Some((group, _))) if *group == to => Progress::Sealed,
             // A range only shrinks, so this split is already complete.
             (None, _) => Progress::Done,
-            (Some(_), Some((group, _))) => Progress::Refused(format!("a half waits for group {group}")),
+            (Some(_), Some((group, _))) => {
+                Progress::Refused(format!("an earlier split still waits for group {group}"))
+            }
             (Some((lower, _)), None) => {
                 self.outgoing = Some((to, self.state.split_off(at.as_ref())));
                 if mutated("shard/sealed-keys-served") {
@@ -120,7 +124,7 @@ impl<S: Partition> Shard<S> {
         Ok(Some((self.version, bytes.into())))
     }
 
-    fn take(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
+    fn receive_chunk(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
         if self.span.is_some() {
             return Ok(Progress::Done);
         }
@@ -133,9 +137,9 @@ impl<S: Partition> Shard<S> {
             incoming.len += bytes.len() as u64;
             incoming.chunks.push(bytes);
         }
-        let held = incoming.len;
-        let whole = self.incoming.take_if(|incoming| held >= incoming.manifest.len);
-        whole.map_or(Ok(Progress::Wants(held)), |whole| self.open_with(whole))
+        let received_bytes = incoming.len;
+        let complete = self.incoming.take_if(|incoming| received_bytes >= incoming.manifest.len);
+        complete.map_or(Ok(Progress::Wants(received_bytes)), |complete| self.open_with(complete))
     }
 
     /// Restores the state from a complete half. A failed restore stops this replica: it may succeed on another replica, so an error
@@ -149,9 +153,9 @@ impl<S: Partition> Shard<S> {
             ));
         }
         let mut state = (self.factory)();
-        let unusable =
+        let restore_error =
             |failure| Failure(format!("the keys {} of a split cannot be restored: {failure}", manifest.span));
-        state.restore_at(manifest.version, &mut bytes.reader()).map_err(unusable)?;
+        state.restore_at(manifest.version, &mut bytes.reader()).map_err(restore_error)?;
         state.version_agreed(self.version);
         (self.state, self.span) = (state, Some(manifest.span));
         Ok(Progress::Done)

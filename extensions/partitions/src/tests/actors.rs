@@ -11,7 +11,7 @@ use testkit::hosts::Process;
 use testkit::linearizability::Call;
 
 use super::nemesis::{FaultState, HostProgram};
-use super::properties::{History, KEPT, ONCE, Write, WriteOutcome};
+use super::properties::{History, LOG_RETAINED, ONCE, Write, WriteOutcome};
 use super::table::{Append, Lookup, Rows, Table};
 use crate::{Error, Key, KeyRange, Partitions, Span};
 
@@ -92,7 +92,7 @@ impl Actor {
         };
         let outcome = self.partitions.propose(Append(keys, value as u64)).await;
         self.history().writes[value].outcome = match &outcome {
-            Ok(position) => WriteOutcome::Answered { at: self.process.stamp(), position: *position },
+            Ok(position) => WriteOutcome::Acknowledged { at: self.process.stamp(), position: *position },
             Err(error) if error.may_have_happened() => WriteOutcome::Unknown,
             Err(_) => WriteOutcome::Refused,
         };
@@ -101,9 +101,10 @@ impl Actor {
 
     pub(crate) async fn read(&self, key: Key) -> Result<Option<u64>, Error> {
         let invoked = self.process.stamp();
-        let saw = self.partitions.query(Lookup::Last(key.clone())).await?.get(&key).map(|last| last[0]);
-        self.history().reads.push((key, Call::read(invoked, self.process.stamp(), saw)));
-        Ok(saw)
+        let last_value =
+            self.partitions.query(Lookup::Last(key.clone())).await?.get(&key).map(|last| last[0]);
+        self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last_value)));
+        Ok(last_value)
     }
 
     /// Scans all keys. The scan is recorded as a read of each key, so a skipped key is detected.
@@ -117,8 +118,8 @@ impl Actor {
             self.history().record_violation(ONCE, "a scan has a key twice".to_owned());
         }
         for key in all_keys() {
-            let saw = rows.get(&key).and_then(|values| values.last()).copied();
-            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), saw)));
+            let last_value = rows.get(&key).and_then(|values| values.last()).copied();
+            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last_value)));
         }
         Ok(rows)
     }
@@ -126,7 +127,7 @@ impl Actor {
     /// Records this host's map, and the spans of the groups with a local replica.
     pub(crate) async fn audit(&self) {
         let (context, map, mut spans) = (self.partitions.context(), self.partitions.map(), Vec::new());
-        self.history().saw_map(map.clone());
+        self.history().record_map(map.clone());
         let groups: Vec<GroupId> = map.groups().map(|(group, _)| group).collect();
         for group in groups.into_iter().rev() {
             if let Some(replica) = context.replica(group).filter(|replica| replica.known_leader().is_some())
@@ -135,7 +136,7 @@ impl Actor {
                 spans.push((group, span));
             }
         }
-        self.history().saw_spans(&spans);
+        self.history().check_spans(&spans);
     }
 
     /// Removes the log of `group` with its votes, as if the disk had lost it.
@@ -151,8 +152,10 @@ impl Actor {
             if context.presence(group).lacks_log.is_some()
                 && self.fault_state.host_with_lost_log(group) != Some(context.id)
             {
-                self.history()
-                    .record_violation(KEPT, format!("host {} has another log of group {group}", context.id));
+                self.history().record_violation(
+                    LOG_RETAINED,
+                    format!("host {} has another log of group {group}", context.id),
+                );
             }
         }
     }
@@ -177,7 +180,7 @@ impl Actor {
                 4..12 => _ = self.write(vec![key]).await,
                 _ => _ = self.read(key).await,
             }
-            self.history().saw_map(self.partitions.map());
+            self.history().record_map(self.partitions.map());
             self.audit_logs();
         }
     }

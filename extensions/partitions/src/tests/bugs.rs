@@ -19,16 +19,16 @@ const BUGS: &[Bug] = &[
     ("shard/reads-any-key", properties::LINEARIZABLE, scripted::old_map::<Raft>),
     ("shard/writes-any-key", properties::ONCE, scripted::old_map::<Raft>),
     ("shard/sealed-keys-served", properties::ONE_GROUP, scripted::split_under_load::<Raft>),
-    ("shard/snapshot-without-the-half", properties::ENDS, scripted::power_loss_with_sealed_half::<Raft>),
+    ("shard/snapshot-without-the-half", properties::CONVERGES, scripted::power_loss_with_sealed_half::<Raft>),
     ("map/old-range-kept", properties::ONE_PARTITION, scripted::split_under_load::<Raft>),
     ("rpc/duplicates-executed", properties::ONCE, scripted::duplicates::<Raft>),
     ("server/earlier-incarnation-forgotten", properties::ONCE, scripted::duplicates::<Raft>),
     ("router/unknown-outcome-repeated", properties::ONCE, scripted::lost_response::<Raft>),
     ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<Raft>),
     ("replica-manager/new-group-bootstrapped-again", properties::VOTES, scripted::power_loss_after_first_votes::<MultiPaxos>),
-    ("reconciler/released-too-early", properties::ENDS, scripted::split_under_load::<Raft>),
-    ("reconciler/old-replica-promoted", properties::KEPT, scripted::late_map),
-    ("reconciler/settled-at-once", properties::ENDS, scripted::last_copy::<Raft>),
+    ("reconciler/released-too-early", properties::CONVERGES, scripted::split_under_load::<Raft>),
+    ("reconciler/old-replica-promoted", properties::LOG_RETAINED, scripted::late_map),
+    ("reconciler/settled-at-once", properties::CONVERGES, scripted::last_copy::<Raft>),
 ];
 
 /// The bugs that only the tests in `map::tests` catch.
@@ -53,15 +53,15 @@ fn seeded_bugs_violate_their_properties() {
 fn bug_list_covers_all_properties_and_mutations() {
     assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), properties::ALL.into());
     let mut in_code = BTreeSet::new();
-    bugs_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
+    collect_bug_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
     let listed = BUGS.iter().map(|bug| &bug.0).chain(BUGS_OF_THE_MAP);
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }
 
-fn bugs_in(directory: &Path, names: &mut BTreeSet<String>) {
+fn collect_bug_names(directory: &Path, names: &mut BTreeSet<String>) {
     for path in fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()) {
         if path.is_dir() {
-            bugs_in(&path, names);
+            collect_bug_names(&path, names);
         } else {
             let text = fs::read_to_string(&path).unwrap();
             let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));

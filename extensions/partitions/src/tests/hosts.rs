@@ -97,7 +97,7 @@ async fn hash_partitions_are_reachable_from_every_host() {
 #[tokio::test]
 async fn reopen_after_shutdown_keeps_data_and_other_groups() {
     let host = in_memory(1).remove(0);
-    let own = host.group(7, [1], Table::default()).start().unwrap();
+    let other_group = host.group(7, [1], Table::default()).start().unwrap();
     let partitions = open(&host).hosts([1]).by_range(["g", "p"]).start().unwrap();
     assert!(append(&partitions, &"h".into(), 1).await);
     partitions.ready().await.unwrap();
@@ -110,7 +110,7 @@ async fn reopen_after_shutdown_keeps_data_and_other_groups() {
         [[("h".into(), vec![1])].into(), Rows::new()]
     );
     assert_eq!(host.groups()[..3], [GroupId::ZERO, GroupId(7), Map::FIRST_GROUP]);
-    assert_eq!(own.propose(Append(Vec::new(), 0)).await, Ok(0));
+    assert_eq!(other_group.propose(Append(Vec::new(), 0)).await, Ok(0));
 }
 
 #[tokio::test]
@@ -169,21 +169,22 @@ async fn split_and_host_replacement_over_tcp_lose_no_write() {
     let (client, operator, is_over) = (hosts[&4].1.clone(), &hosts[&2].1, Arc::new(AtomicBool::new(false)));
     let stop = is_over.clone();
     let writer = tokio::spawn(async move {
-        let mut answered = Vec::new();
+        let mut acknowledged = Vec::new();
         for (value, key) in (0..).zip(all_keys().collect::<Vec<_>>().into_iter().cycle()) {
-            answered.push(append(&client, &key, value).await);
+            acknowledged.push(append(&client, &key, value).await);
             tokio::time::sleep(Duration::from_millis(20)).await;
             if stop.load(Ordering::Relaxed) && value >= 16 {
                 break;
             }
         }
-        answered
+        acknowledged
     });
     for at in ["i", "e"] {
         retry(async || operator.split(at).await).await;
     }
-    let has_recorded_it = || operator.context().map_replica.status().membership.address(NodeId(1)).is_some();
-    while !has_recorded_it() {
+    let is_address_recorded =
+        || operator.context().map_replica.status().membership.address(NodeId(1)).is_some();
+    while !is_address_recorded() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let taken = operator.add_host(5, &hosts[&1].2).await.unwrap_err().to_string();
@@ -195,14 +196,14 @@ async fn split_and_host_replacement_over_tcp_lose_no_write() {
     retry(async || operator.remove_host(1).await).await;
     hosts[&1].0.shutdown().await;
     is_over.store(true, Ordering::Relaxed);
-    let answered = writer.await.unwrap();
+    let acknowledged = writer.await.unwrap();
 
     let parts = rows(&hosts[&5].1, KeyRange::all()).await;
     assert_eq!(parts.len(), 3);
-    let held: Vec<u64> = parts.into_iter().flat_map(Rows::into_values).flatten().collect();
-    for (value, is_answered) in (0..).zip(answered) {
-        let count = held.iter().filter(|held| **held == value).count();
-        assert!(count == 1 || (count == 0 && !is_answered), "value {value} is there {count} times");
+    let stored: Vec<u64> = parts.into_iter().flat_map(Rows::into_values).flatten().collect();
+    for (value, is_acknowledged) in (0..).zip(acknowledged) {
+        let count = stored.iter().filter(|stored| **stored == value).count();
+        assert!(count == 1 || (count == 0 && !is_acknowledged), "value {value} is there {count} times");
     }
     let map = operator.current_map().await.unwrap();
     assert_eq!(map.hosts().collect::<Vec<_>>(), [2, 3, 4, 5].map(NodeId));

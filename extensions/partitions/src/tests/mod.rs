@@ -35,8 +35,8 @@ fn seeds(usual: Range<u64>) -> Range<u64> {
 
 #[track_caller]
 fn assert_no_violation(what: impl std::fmt::Display, violations: Violations) {
-    if let Some((property, how)) = violations.first_key_value() {
-        panic!("{what}: \"{property}\" is broken: {how}");
+    if let Some((property, details)) = violations.first_key_value() {
+        panic!("{what}: \"{property}\" is broken: {details}");
     }
 }
 
@@ -54,19 +54,22 @@ fn run_nemesis<E: TestEngine>(seed: u64, seconds: u32) -> (World, FaultKinds) {
 }
 
 fn check_random_faults<E: TestEngine>(seeds: Range<u64>) {
-    let (mut answered, mut splits, mut moves) = (0, 0, 0);
+    let (mut acknowledged, mut splits, mut moves) = (0, 0, 0);
     assert_all_occur(seeds.clone(), |seed| {
         let (mut world, occurred) = run_nemesis::<E>(seed, 20);
         assert_no_violation(format_args!("seed {seed}"), world.finish());
         let map = world.map(1);
-        answered += world.history().answered();
+        acknowledged += world.history().acknowledged();
         splits +=
             map.partitions().iter().skip(1).filter(|partition| partition.span.range().is_some()).count();
         moves += world.history().moved_groups();
         occurred
     });
-    println!("{answered} writes were answered, {splits} ranges split, {moves} groups moved");
-    assert!(seeds.count() == 1 || (answered > 50 && splits > 0 && moves > 0), "too little has happened");
+    println!("{acknowledged} writes were acknowledged, {splits} ranges split, {moves} groups moved");
+    assert!(
+        seeds.count() == 1 || (acknowledged > 50 && splits > 0 && moves > 0),
+        "too few writes, splits or moves have occurred"
+    );
 }
 
 #[test]

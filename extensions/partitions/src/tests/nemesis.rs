@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of attempts at one fault kind in a run.
 const ATTEMPTS_MAX: usize = 3;
 /// Maximum number of extra seeds that are run while a fault kind has not occurred. Any change to the code shifts the faults.
-const SPARE_SEEDS: u64 = 12;
+const EXTRA_SEEDS_MAX: u64 = 12;
 
 /// A kind of fault. It counts as having occurred only if it had the effect described here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -55,7 +55,7 @@ pub(crate) enum FaultKind {
 
 pub(crate) type FaultKinds = BTreeSet<FaultKind>;
 
-fn all() -> Vec<FaultKind> {
+fn all_fault_kinds() -> Vec<FaultKind> {
     use FaultKind::{
         AmidBatch, AmidRemoval, LaggingSplit, LateStart, LongPause, LostLog, MoveAndBack, NoFrames,
         NoHostHeartbeats, OldMap, Stall,
@@ -78,8 +78,8 @@ fn all() -> Vec<FaultKind> {
 
 /// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone, for debugging.
 pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> FaultKinds) {
-    let mut missing: FaultKinds = all().into_iter().collect();
-    for seed in seeds.start..seeds.end + SPARE_SEEDS {
+    let mut missing: FaultKinds = all_fault_kinds().into_iter().collect();
+    for seed in seeds.start..seeds.end + EXTRA_SEEDS_MAX {
         missing = &missing - &run(seed);
         println!("seed {seed} keeps all properties; yet to occur: {missing:?}");
         if seeds.end - seeds.start == 1 || (seed + 1 >= seeds.end && missing.is_empty()) {
@@ -177,7 +177,7 @@ pub(crate) struct Nemesis<'a, A> {
 
 impl<'a, A: HostProgram> Nemesis<'a, A> {
     pub(crate) fn new(sim: &'a mut Simulation<A>, fault_state: FaultState) -> Self {
-        let (seed, mut kinds) = (sim.seed(), all());
+        let (seed, mut kinds) = (sim.seed(), all_fault_kinds());
         let mut shuffle = Random::new(seed / 2).stream("deck", 0);
         kinds.sort_by_cached_key(|_| shuffle.next());
         let assigned = kinds.into_iter().skip(seed as usize % 2).step_by(2).map(|kind| (kind, 0)).collect();
@@ -196,7 +196,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     ) -> FaultKinds {
         let (end, latest) = (self.sim.now() + duration, self.sim.now() + duration * 3 / 2);
         loop {
-            let wait = self.up_to(2 * gap);
+            let wait = self.random_duration(2 * gap);
             self.wait(wait, |_| false);
             if self.sim.now() >= if self.assigned.is_empty() { end } else { latest } {
                 return self.occurred;
@@ -215,19 +215,19 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         }
     }
 
-    fn up_to(&mut self, most: Duration) -> Duration {
-        Duration::from_micros(self.random.below(most.as_micros() as u64))
+    fn random_duration(&mut self, limit: Duration) -> Duration {
+        Duration::from_micros(self.random.below(limit.as_micros() as u64))
     }
 
     fn inject_next(&mut self) {
         self.assigned.retain(|(kind, attempts)| !self.occurred.contains(kind) && *attempts < ATTEMPTS_MAX);
         self.assigned.sort_by_key(|(_, attempts)| *attempts);
-        if let Some(place) =
-            (0..self.assigned.len()).find(|place| self.inject(self.assigned[*place].0).is_some())
+        if let Some(position) =
+            (0..self.assigned.len()).find(|position| self.inject(self.assigned[*position].0).is_some())
         {
-            self.assigned[place].1 += 1;
+            self.assigned[position].1 += 1;
         } else {
-            let any = *self.random.pick(&all()).unwrap();
+            let any = *self.random.pick(&all_fault_kinds()).unwrap();
             self.inject(any);
         }
     }
@@ -260,13 +260,13 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 self.inject_into_replica(kind, target)?;
             }
         }
-        self.sim.log(format_args!("that was {kind:?}"));
+        self.sim.log(format_args!("injected {kind:?}"));
         Some(())
     }
 
     fn inject_into_replica(&mut self, kind: FaultKind, target: Target) -> Option<()> {
         let Target { host, group, peer, non_member, .. } = target;
-        let duration = SECOND / 2 + self.up_to(LONG);
+        let duration = SECOND / 2 + self.random_duration(LONG);
         match kind {
             FaultKind::NoFrames => self.set_replica_fault(host, group, ReplicaFault::Deaf, duration),
             FaultKind::Stall => self.set_replica_fault(host, group, ReplicaFault::Stalled, duration),
@@ -286,6 +286,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 self.restart(host);
             }
             FaultKind::LaggingSplit => self.split_without(target)?,
+            // `echoes` counts replayed frames of the earlier replica.
             FaultKind::MoveAndBack => {
                 let replica_faults = self.fault_state.replica_faults.clone();
                 let change = self.sim.spawn(peer, async move |app, _| {
@@ -386,14 +387,14 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let due = || hosts.iter().copied().find(|host| holds(replica_faults, *host));
         self.sim.run_until(SECOND, |_| due().is_some());
         if let Some(host) = due() {
-            let (operations, down_for) = (self.random.below(2), self.up_to(SECOND));
+            let (operations, down_for) = (self.random.below(2), self.random_duration(SECOND));
             self.sim.crash_amid_writes_for(host, operations, down_for);
         }
     }
 
     /// Records the fault kinds that have occurred.
     fn record_occurred(&mut self) {
-        let (tally, newest) = (self.fault_state.replica_faults.counts(), newest_map(self.sim));
+        let (counts, newest) = (self.fault_state.replica_faults.counts(), newest_map(self.sim));
         let map_of = |host: &NodeId| Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready());
         let is_stale = |map: Arc<Map>| {
             let hosts = |map: &Map, group| map.placement(group).map(|it| it.hosts().to_vec());
@@ -401,11 +402,11 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         };
         let state = self.fault_state.state();
         let seen = [
-            (FaultKind::AmidBatch, tally.ends_amid_batches > 0),
-            (FaultKind::AmidRemoval, tally.ends_amid_removals > 0),
-            (FaultKind::LateStart, tally.refused_starts > 0),
-            (FaultKind::NoFrames, tally.untaken_frames > 0),
-            (FaultKind::Stall, tally.stalled_writes > 0),
+            (FaultKind::AmidBatch, counts.ends_amid_batches > 0),
+            (FaultKind::AmidRemoval, counts.ends_amid_removals > 0),
+            (FaultKind::LateStart, counts.refused_starts > 0),
+            (FaultKind::NoFrames, counts.untaken_frames > 0),
+            (FaultKind::Stall, counts.stalled_writes > 0),
             (FaultKind::LostLog, state.has_lost_a_log),
             (
                 FaultKind::NoHostHeartbeats,

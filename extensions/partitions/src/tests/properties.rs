@@ -14,21 +14,22 @@ pub(crate) type Property = &'static str;
 
 pub(crate) const LINEARIZABLE: Property = "each key is linearizable";
 pub(crate) const ONCE: Property =
-    "a command counts once if it was answered, never if it was refused, else once at most";
+    "a command is applied once if acknowledged, never if rejected, and otherwise at most once";
 pub(crate) const ONE_PARTITION: Property = "each key has one partition at an epoch, the same on all hosts";
 pub(crate) const ONE_GROUP: Property = "no key is served by two groups";
-pub(crate) const KEPT: Property = "no host removes a log that its group counts on";
+pub(crate) const LOG_RETAINED: Property = "no host removes a log that its group relies on";
 pub(crate) const VOTES: Property =
-    "a replica starts with the last vote that it has made durable, or a later one";
-pub(crate) const ENDS: Property =
-    "after the faults every change completes, and replicas are where the map says";
-pub(crate) const ALL: [Property; 7] = [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, KEPT, VOTES, ENDS];
+    "a replica starts with the last vote that it has made durable, or a later vote";
+pub(crate) const CONVERGES: Property =
+    "after the faults every change completes, and replicas are on the hosts that the map assigns";
+pub(crate) const ALL: [Property; 7] =
+    [LINEARIZABLE, ONCE, ONE_PARTITION, ONE_GROUP, LOG_RETAINED, VOTES, CONVERGES];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum WriteOutcome {
     Unknown,
     Refused,
-    Answered { at: u64, position: usize },
+    Acknowledged { at: u64, position: usize },
 }
 
 /// A write. The value that it appends is its index in [`History::writes`].
@@ -55,12 +56,12 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) fn record_violation(&mut self, property: Property, how: String) {
-        self.broken.entry(property).or_insert(how);
+    pub(crate) fn record_violation(&mut self, property: Property, details: String) {
+        self.broken.entry(property).or_insert(details);
     }
 
-    pub(crate) fn answered(&self) -> usize {
-        self.writes.iter().filter(|write| matches!(write.outcome, WriteOutcome::Answered { .. })).count()
+    pub(crate) fn acknowledged(&self) -> usize {
+        self.writes.iter().filter(|write| matches!(write.outcome, WriteOutcome::Acknowledged { .. })).count()
     }
 
     /// Returns the number of groups that were seen with a leaving replica.
@@ -70,7 +71,7 @@ impl History {
         moving.map(|(group, _)| group).collect::<BTreeSet<_>>().len()
     }
 
-    pub(crate) fn saw_map(&mut self, map: Arc<Map>) {
+    pub(crate) fn record_map(&mut self, map: Arc<Map>) {
         match self.maps.insert(map.epoch(), map.clone()) {
             Some(other) if other != map => {
                 self.record_violation(ONE_PARTITION, format!("{other}\nand\n{map}"));
@@ -82,16 +83,16 @@ impl History {
 
     /// Checks that spans do not overlap. They must have been read linearizably, newer groups first: a span only shrinks, and does so before
     /// the newer group opens.
-    pub(crate) fn saw_spans(&mut self, spans: &[(GroupId, Span)]) {
+    pub(crate) fn check_spans(&mut self, spans: &[(GroupId, Span)]) {
         for (at, (one, span)) in spans.iter().enumerate() {
             let overlaps = |other: &Span| match (span.range(), other.range()) {
                 (Some(range), Some(other)) => !range.intersection(other).is_empty(),
                 _ => span == other,
             };
-            if let Some((other, its)) = spans[..at].iter().find(|(_, other)| overlaps(other)) {
+            if let Some((other, other_span)) = spans[..at].iter().find(|(_, other)| overlaps(other)) {
                 self.record_violation(
                     ONE_GROUP,
-                    format!("group {one} serves {span}, and group {other} {its}"),
+                    format!("group {one} serves {span}, and group {other} {other_span}"),
                 );
             }
         }
@@ -100,13 +101,13 @@ impl History {
     pub(crate) fn check_linearizable(&mut self) {
         let mut calls = BTreeMap::<Key, Vec<Call>>::new();
         for (value, Write { keys, invoked, outcome }) in (0..).zip(&self.writes) {
-            let answered = match outcome {
+            let acknowledged = match outcome {
                 WriteOutcome::Refused => continue,
                 WriteOutcome::Unknown => None,
-                WriteOutcome::Answered { at, .. } => Some(*at),
+                WriteOutcome::Acknowledged { at, .. } => Some(*at),
             };
             for key in keys {
-                calls.entry(key.clone()).or_default().push(Call::write(*invoked, answered, value));
+                calls.entry(key.clone()).or_default().push(Call::write(*invoked, acknowledged, value));
             }
         }
         self.reads.iter().for_each(|(key, read)| calls.entry(key.clone()).or_default().push(*read));
@@ -121,18 +122,18 @@ impl History {
     pub(crate) fn check_once(&mut self, rows: &Rows) {
         let violation = (0..).zip(&self.writes).find_map(|(value, write)| {
             let row = |key| rows.get(key).map_or(&[][..], Vec::as_slice);
-            let count = |key| row(key).iter().filter(|held| **held == value).count();
+            let count = |key| row(key).iter().filter(|stored| **stored == value).count();
             let counts: BTreeSet<usize> = write.keys.iter().map(count).collect();
             let holds = match write.outcome {
                 WriteOutcome::Refused => counts == [0].into(),
                 WriteOutcome::Unknown => counts == [0].into() || counts == [1].into(),
-                WriteOutcome::Answered { position, .. } => {
+                WriteOutcome::Acknowledged { position, .. } => {
                     counts == [1].into() && row(&write.keys[0]).get(position) == Some(&value)
                 }
             };
             (!holds).then(|| format!("value {value} is there {counts:?} times: {write:?}"))
         });
-        violation.into_iter().for_each(|how| self.record_violation(ONCE, how));
+        violation.into_iter().for_each(|details| self.record_violation(ONCE, details));
     }
 }
 

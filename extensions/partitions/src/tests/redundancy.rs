@@ -29,7 +29,7 @@ fn without_host_3<E: TestEngine>(seed: u64) -> World {
 /// Restarts host 3 and then crashes host 1. All keys must stay available.
 fn swap_failed_host(mut world: World) -> Violations {
     world.sim.start(3);
-    world.must(3, async |actor| actor.partitions.ready().await);
+    world.run_ok_on(3, async |actor| actor.partitions.ready().await);
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.write_all(3);
@@ -42,7 +42,7 @@ fn host_down<E: TestEngine>() -> Violations {
     let Err(Error::Unavailable { reason }) = &outcome else { panic!("{outcome:?}") };
     assert!(reason.starts_with("host 3 does not answer"), "{reason}");
     assert!(world.map(1).is_settled(), "the map has recorded nothing");
-    world.must(1, async |actor| actor.partitions.split("").await);
+    world.run_ok_on(1, async |actor| actor.partitions.split("").await);
     swap_failed_host(world)
 }
 
@@ -76,10 +76,10 @@ fn drained_initial_member<E: TestEngine>() -> Violations {
     world.split_until(1, "i", Stage::Bootstrapping);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
-    world.must(1, async |actor| actor.partitions.drain(3).await);
+    world.run_ok_on(1, async |actor| actor.partitions.drain(3).await);
     world.sim.run_for(5 * SECOND);
     assert_eq!(world.map(1).partitions().len(), 1, "the split waits");
-    world.must(1, async |Actor { partitions, .. }| {
+    world.run_ok_on(1, async |Actor { partitions, .. }| {
         partitions.run(&partitions.plan().await?).await?;
         partitions.split("i").await
     });
@@ -91,9 +91,9 @@ fn drained_initial_member<E: TestEngine>() -> Violations {
 fn majority_as_initial_members<E: TestEngine>() -> Violations {
     let mut world = without_host_3::<E>(22);
     let split = Change::Split { at: "i".into(), initial_members: vec![NodeId(1), NodeId(2)] };
-    world.must(1, async |actor| actor.partitions.context().change(split).await);
+    world.run_ok_on(1, async |actor| actor.partitions.context().change(split).await);
     world.sim.run_for(10 * SECOND);
     assert_eq!(world.map(1).partitions().len(), 1, "the split waits");
-    world.must(1, async |actor| actor.write(vec!["h".into(), "i".into()]).await);
+    world.run_ok_on(1, async |actor| actor.write(vec!["h".into(), "i".into()]).await);
     swap_failed_host(world)
 }

@@ -1,4 +1,6 @@
 //! Scripted faults at critical points. Each script returns the violated properties, so that `bugs` can run it too.
+//!
+//! In a split, the old group *seals* the upper *half* of its range (stops serving those keys), and *releases* it once the new group has it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -55,17 +57,17 @@ on_both_engines! {
 /// Resets the routers of a host with replicas and a host without to the maps from before a split and before a move.
 pub(super) fn old_map<E: TestEngine>() -> Violations {
     let mut world = World::filled::<E>(1, ClusterSpec::quiet(5));
-    world.must(1, async |actor| actor.partitions.ready().await);
+    world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     let first = world.map(1);
-    world.must(1, async |actor| actor.partitions.split("i").await);
+    world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
     world.write_all(1);
     let (second, upper) = (world.map(1), world.group_of("i"));
-    world.must(1, async move |actor| actor.partitions.move_replica(upper, 2, 4).await);
+    world.run_ok_on(1, async move |actor| actor.partitions.move_replica(upper, 2, 4).await);
     world.sim.run_for(SECOND);
     let mut outcomes = Vec::new();
     for (host, old) in [(2, &first), (5, &first), (2, &second), (5, &second)] {
         let old = old.clone();
-        outcomes.push(world.must(host, async move |actor| {
+        outcomes.push(world.run_ok_on(host, async move |actor| {
             let rewind = || actor.partitions.context().latest.rewind(old.clone());
             rewind();
             actor.read("m".into()).await?;
@@ -78,7 +80,7 @@ pub(super) fn old_map<E: TestEngine>() -> Violations {
         }));
     }
     // A change to the map gives every host the same map again.
-    world.must(1, async |actor| actor.partitions.drain(5).await);
+    world.run_ok_on(1, async |actor| actor.partitions.drain(5).await);
     let violations = world.finish();
     assert!(
         outcomes.iter().all(|outcome| *outcome == Err(Error::Apart)) || !violations.is_empty(),
@@ -93,16 +95,17 @@ pub(super) fn lagging_member<E: TestEngine>() -> Violations {
     world.split_until(1, "i", Stage::Opening);
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
-    world.must(1, async |actor| actor.partitions.split("i").await);
+    world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
     (0..3).for_each(|_| world.write_all(2));
     world.sim.start(3);
-    world.must(3, async |actor| actor.partitions.settled().await);
+    world.run_ok_on(3, async |actor| actor.partitions.settled().await);
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.write_all(3);
     let lower = world.sim.app(3).unwrap().partitions.context().replica(world.group_of("a")).unwrap();
-    let held = world.must(3, async move |_| Ok(lower.read(|shard| shard.span().cloned()).await?));
-    assert_eq!(held.unwrap().to_string(), r#""".."i""#);
+    let served_span =
+        world.run_ok_on(3, async move |_| Ok(lower.read(|shard| shard.span().cloned()).await?));
+    assert_eq!(served_span.unwrap().to_string(), r#""".."i""#);
     world.finish()
 }
 
@@ -124,7 +127,7 @@ fn until_sealed(world: &mut World) -> u64 {
     (0..4).for_each(|_| world.write_all(1));
     let (old, new_group) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
     let leader = world.leader_of(old);
-    world.must(leader, async move |actor| {
+    world.run_ok_on(leader, async move |actor| {
         let replica = actor.partitions.context().replica(old).unwrap();
         while replica.read(move |shard| shard.sealed_for(new_group).unwrap().is_none()).await? {}
         Ok(())
@@ -154,7 +157,7 @@ pub(super) fn power_loss_with_sealed_half<E: TestEngine>() -> Violations {
 pub(super) fn deposed_amid_a_split<E: TestEngine>() -> Violations {
     let mut world = World::filled::<E>(5, ClusterSpec::busy(3));
     let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
-    world.must(leader, async move |actor| {
+    world.run_ok_on(leader, async move |actor| {
         Ok(actor.partitions.context().replica(old).unwrap().transfer_leadership(None).await?)
     });
     assert_eq!(world.map(leader).partitions().len(), 1, "the split is in progress");
@@ -166,12 +169,12 @@ pub(super) fn deposed_amid_a_split<E: TestEngine>() -> Violations {
 pub(super) fn duplicates<E: TestEngine>() -> Violations {
     let mut world = World::filled::<E>(6, ClusterSpec::quiet(4));
     let doubling = NetworkFaults { doubled_one_in: 1, lateness_max: 10 * SECOND, ..NetworkFaults::RELIABLE };
-    world.must(4, async |actor| actor.partitions.ready().await);
+    world.run_ok_on(4, async |actor| actor.partitions.ready().await);
     world.sim.set_network_faults(doubling.clone());
     world.write_all(4);
     world.sim.run_for(2 * SECOND);
     for _ in 0..4 {
-        world.must(4, async |actor| actor.write(keys(&["a"])).await);
+        world.run_ok_on(4, async |actor| actor.write(keys(&["a"])).await);
         world.sim.set_network_faults(NetworkFaults::RELIABLE);
         for host in 1..=3 {
             world.sim.kill(host);
@@ -210,7 +213,7 @@ pub(super) fn away_and_back<E: TestEngine>() -> Violations {
         ..NetworkFaults::RELIABLE
     });
     for (from, to) in [(1, 4), (2, 1), (3, 2)] {
-        world.must(4, async move |actor| actor.partitions.move_replica(group, from, to).await);
+        world.run_ok_on(4, async move |actor| actor.partitions.move_replica(group, from, to).await);
     }
     assert_eq!(world.map(4).placement(group).unwrap().to_string(), "on 1, 2, 4");
     world.finish()
@@ -233,18 +236,18 @@ pub(super) fn last_copy<E: TestEngine>() -> Violations {
 pub(super) fn late_map() -> Violations {
     let mut world = World::filled::<Raft>(13, ClusterSpec::quiet(4));
     let group = world.group_of("a");
-    world.must(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
-    world.must(1, async move |Actor { partitions, .. }| {
+    world.run_ok_on(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
+    world.run_ok_on(1, async move |Actor { partitions, .. }| {
         partitions.context().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
         Ok(partitions.context().map_replica.transfer_leadership(Some(NodeId(3))).await?)
     });
     world.sim.sever(3, 4);
-    world.must(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
-    let without_it = world.map(1);
+    world.run_ok_on(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
+    let map_without_host_4 = world.map(1);
     world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 2, 4).await);
     world.sim.run_for(2 * SECOND);
-    assert!(world.map(4).epoch() < without_it.epoch(), "{}", world.state());
-    world.on(4, async |actor| actor.partitions.context().latest.offer(without_it));
+    assert!(world.map(4).epoch() < map_without_host_4.epoch(), "{}", world.state());
+    world.on(4, async |actor| actor.partitions.context().latest.offer(map_without_host_4));
     world.sim.run_for(SECOND);
     world.sim.heal();
     world.sim.run_for(5 * SECOND);
@@ -281,7 +284,7 @@ pub(super) fn voter_without_its_log<E: TestEngine>() -> Violations {
 
 pub(super) fn split_under_load<E: TestEngine>() -> Violations {
     let mut world = World::filled::<E>(15, ClusterSpec::busy(4));
-    world.must(4, async |actor| actor.partitions.split("i").await);
+    world.run_ok_on(4, async |actor| actor.partitions.split("i").await);
     world.finish()
 }
 
@@ -293,7 +296,7 @@ pub(super) fn reverted_move<E: TestEngine>() -> Violations {
     world.sim.run_for(3 * SECOND);
     assert_eq!(world.map(2).placement(group).unwrap().to_string(), "on 1, 2, 4 (joining: 4) (leaving: 3)");
     world.write_all(3);
-    world.must(2, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
+    world.run_ok_on(2, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
     assert_eq!(world.map(2).placement(group).unwrap().to_string(), "on 1, 2, 3");
     world.finish()
 }
@@ -304,7 +307,7 @@ pub(super) fn dead_host<E: TestEngine>() -> Violations {
         World::filled::<E>(10, ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) });
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
-    world.must(2, async |Actor { partitions, .. }| {
+    world.run_ok_on(2, async |Actor { partitions, .. }| {
         partitions.add_host(4, "").await?;
         partitions.drain(1).await?;
         partitions.run(&partitions.plan().await?).await?;
@@ -321,7 +324,7 @@ fn requests_without_map_quorum_and_stale_reads_without_leader_succeed() {
     let mut world = World::filled::<Raft>(11, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
-        world.must(1, async move |actor| actor.partitions.move_replica(group, from, to).await);
+        world.run_ok_on(1, async move |actor| actor.partitions.move_replica(group, from, to).await);
     }
     world.sim.run_for(SECOND);
     (1..=2).for_each(|host| world.sim.crash(host));
@@ -330,7 +333,8 @@ fn requests_without_map_quorum_and_stale_reads_without_leader_succeed() {
     assert!(world.on(4, async |actor| actor.partitions.split("i").await).is_err());
     (3..=4).for_each(|host| world.sim.crash(host));
     world.sim.run_for(5 * SECOND);
-    let stale = world.must(5, async |actor| actor.partitions.query_stale(Lookup::Last("a".into())).await);
+    let stale =
+        world.run_ok_on(5, async |actor| actor.partitions.query_stale(Lookup::Last("a".into())).await);
     assert_eq!(stale.into_values().collect::<Vec<_>>(), [[16]]);
     let refused = world.on(5, async |actor| actor.read("a".into()).await);
     assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
@@ -349,9 +353,9 @@ fn command_across_seal_before_map_update_fails_as_apart() {
             world.sim.now() + 20 * SECOND,
         );
     }
-    let parted = world.on(leader, async |actor| actor.write(keys(&["h", "i"])).await);
-    assert_eq!(parted, Err(Error::Apart));
-    world.must(leader, async |actor| {
+    let outcome = world.on(leader, async |actor| actor.write(keys(&["h", "i"])).await);
+    assert_eq!(outcome, Err(Error::Apart));
+    world.run_ok_on(leader, async |actor| {
         for keys in actor.partitions.group_by_partition(keys(&["h", "i"]), Key::as_ref).await? {
             actor.write(keys).await?;
         }
@@ -368,7 +372,7 @@ fn command_with_local_replica_sends_no_rpc() {
     let host = world.leader_of(group) % 3 + 1;
     let [routed, plain] = [true, false].map(|is_routed| {
         let before = world.sim.traffic().frames;
-        world.must(host, async move |Actor { partitions, .. }| {
+        world.run_ok_on(host, async move |Actor { partitions, .. }| {
             for value in 0..50 {
                 let command = Append(keys(&["a"]), value);
                 if is_routed {
@@ -418,18 +422,20 @@ pub(super) fn power_loss_after_first_votes<E: TestEngine>() -> Violations {
 }
 
 pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
-    let (mut hits, mut voters) = (0, 0);
+    let (mut interrupted, mut voters) = (0, 0);
     for seed in seeds.clone() {
         for script in [power_fails_amid_a_split::<Raft>, power_fails_amid_a_split::<MultiPaxos>] {
             let (mut world, new_group, was_in_progress) = script(seed);
             assert_no_violation(format_args!("seed {seed}"), world.finish());
             assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
-            hits += usize::from(was_in_progress);
+            interrupted += usize::from(was_in_progress);
             voters += world.history().voters_restarted.iter().filter(|group| **group == new_group).count();
         }
     }
-    println!("{hits} splits were interrupted, {voters} replicas of new groups were checked for their votes");
-    assert!(hits >= seeds.clone().count(), "the power has mostly failed too late");
+    println!(
+        "{interrupted} splits were interrupted, {voters} replicas of new groups were checked for their votes"
+    );
+    assert!(interrupted >= seeds.clone().count(), "the power has mostly failed too late");
     assert!(voters >= seeds.count(), "the power has mostly failed before the first vote");
 }
 
@@ -443,9 +449,9 @@ fn split_power_loss_at_any_point_loses_nothing() {
 fn hundreds_of_partitions_bootstrap_and_rebalance() {
     let mut world =
         World::new::<Raft>(18, ClusterSpec { first_hosts: 3, slots: Some(200), ..ClusterSpec::quiet(4) });
-    world.must(1, async |actor| actor.partitions.ready().await);
+    world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world.write_all(1);
-    world.must(1, async |Actor { partitions, .. }| {
+    world.run_ok_on(1, async |Actor { partitions, .. }| {
         partitions.add_host(4, "").await?;
         partitions.run(&partitions.plan().await?).await
     });

@@ -32,7 +32,7 @@ impl StateMachine for Table {
         position
     }
 
-    /// Returns a nonzero version, so that a new group has to agree on it before it receives a half.
+    /// Returns a nonzero version, so that a new group has to agree on it before it receives the keys of a split.
     fn machine_version(&self) -> u32 {
         1
     }

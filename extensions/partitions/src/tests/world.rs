@@ -14,7 +14,7 @@ use testkit::hosts::{Boot, Setup, Simulation};
 use super::actors::{Actor, all_keys};
 use super::files::Files;
 use super::nemesis::FaultState;
-use super::properties::{ENDS, History, Property};
+use super::properties::{CONVERGES, History, Property};
 use super::votes::VoteChecker;
 use crate::map::placement::Stage;
 use crate::{Error, Key, Map, Partitions, PartitionsConfig};
@@ -155,6 +155,7 @@ impl World {
         leader(&self.sim).unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader"))).0
     }
 
+    /// Runs `work` on a host, and fails the test if the host is down.
     pub(crate) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
     where
         T: Send + 'static,
@@ -165,7 +166,7 @@ impl World {
     }
 
     /// Runs `work` on a host like [`on`](Self::on), and fails the test if `work` returns an error.
-    pub(crate) fn must<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
+    pub(crate) fn run_ok_on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor) -> F + Send + 'static) -> T
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
@@ -174,7 +175,7 @@ impl World {
     }
 
     pub(crate) fn write_all(&mut self, host: u64) {
-        self.must(host, async |actor| {
+        self.run_ok_on(host, async |actor| {
             for key in all_keys() {
                 actor.write(vec![key]).await?;
             }
@@ -210,7 +211,7 @@ impl World {
         }
         if let Some(divergence) = self.divergence() {
             let state = self.state();
-            self.history().record_violation(ENDS, format!("{divergence}\n{state}"));
+            self.history().record_violation(CONVERGES, format!("{divergence}\n{state}"));
         }
         for host in self.sim.nodes() {
             self.on(host.0, async |actor| actor.audit().await);
@@ -218,7 +219,7 @@ impl World {
         let host = self.newest_map().hosts().last().unwrap_or(NodeId(1));
         match self.on(host.0, async |actor| actor.scan().await) {
             Ok(rows) => self.history().check_once(&rows),
-            Err(error) => self.history().record_violation(ENDS, format!("the last scan fails: {error}")),
+            Err(error) => self.history().record_violation(CONVERGES, format!("the last scan fails: {error}")),
         }
         self.history().check_linearizable();
         self.history().broken.clone()
@@ -233,13 +234,13 @@ impl World {
         map.hosts().find_map(|host| {
             let Some(actor) = self.sim.app(host) else { return Some(format!("host {host} is down")) };
             let context = actor.partitions.context();
-            let listed =
+            let assigned =
                 map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
-            let listed: Vec<GroupId> = listed.map(|(group, _)| group).collect();
-            if actor.partitions.map() != map || actor.logs.groups() != listed {
+            let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
+            if actor.partitions.map() != map || actor.logs.groups() != assigned {
                 return Some(format!("host {host} has an old map, or the logs {:?}", actor.logs.groups()));
             }
-            let differs = listed.into_iter().find(|group| {
+            let differs = assigned.into_iter().find(|group| {
                 let status = context
                     .replica(*group)
                     .map_or_else(|| context.map_replica.status(), |replica| replica.status());
@@ -261,9 +262,9 @@ impl World {
                 map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
             for (group, status) in [(GroupId::ZERO, context.map_replica.status())].into_iter().chain(replicas)
             {
-                let (members, notes) = (&status.membership, &status.notes);
+                let (members, warnings) = (&status.membership, &status.notes);
                 let members = (members.voters(), members.outgoing(), members.learners());
-                writeln!(state, "  group {group}: {status}; {members:?} {:?} {notes:?}", status.stopped)
+                writeln!(state, "  group {group}: {status}; {members:?} {:?} {warnings:?}", status.stopped)
                     .unwrap();
             }
         }

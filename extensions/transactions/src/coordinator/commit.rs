@@ -34,7 +34,7 @@ impl Coordinator {
         &self,
         name: TransactionName,
         mut accesses: Vec<Access>,
-        answer: Bytes,
+        encoded_result: Bytes,
         deadline: Time,
     ) -> Result<Commit, Error> {
         let attempt = Attempt { name, number: locked(&self.prng).roll() };
@@ -48,12 +48,12 @@ impl Coordinator {
                 let (sent, prepared) = (attempt.clone(), prepared.clone());
                 self.decide(
                     &attempt,
-                    Step::Commit { attempt: sent, after, accesses, prepared, answer },
+                    Step::Commit { attempt: sent, after, accesses, prepared, encoded_result },
                     deadline,
                 )
                 .await
             }
-            Err(failure_of) => Err(failure_of),
+            Err(failure) => Err(failure),
         };
 
         match &decided {
@@ -68,7 +68,9 @@ impl Coordinator {
             Ok(commit) => self.acknowledge(&attempt.name, commit, deadline).await,
             Err(AttemptFailure::Failed(error)) => Err(error),
             // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
-            Err(AttemptFailure::Locked(held)) => self.clear(held, deadline).await.and(Err(Error::Conflict)),
+            Err(AttemptFailure::Locked(held_key)) => {
+                self.resolve_and_release(held_key, deadline).await.and(Err(Error::Conflict))
+            }
         }
     }
 
@@ -150,7 +152,7 @@ impl Coordinator {
 
     fn failure_of(&self, name: &TransactionName, refusal: Reply) -> AttemptFailure {
         AttemptFailure::Failed(match refusal {
-            Reply::Conflict(Some(held)) => return AttemptFailure::Locked(held),
+            Reply::Conflict(Some(held_key)) => return AttemptFailure::Locked(held_key),
             Reply::Conflict(None) | Reply::Decided(Verdict::Aborted | Verdict::Committed(_)) => {
                 Error::Conflict
             }

@@ -44,9 +44,9 @@ impl Coordinator {
     }
 
     /// Aborts the holder of a lock unless it is decided. The holder's timestamp is trusted, because the partition that granted the lock accepted it.
-    pub(super) async fn abort_holder(&self, held: &HeldKey, deadline: Time) -> Result<Verdict, Error> {
-        self.observe_time(held.holder.name.born);
-        self.abort(&held.holder, deadline).await
+    pub(super) async fn abort_holder(&self, held_key: &HeldKey, deadline: Time) -> Result<Verdict, Error> {
+        self.observe_time(held_key.holder.name.created_at);
+        self.abort(&held_key.holder, deadline).await
     }
 
     pub(super) async fn ask_primary(&self, step: Step, deadline: Time) -> Result<Verdict, Error> {
@@ -59,22 +59,22 @@ impl Coordinator {
 
     /// Waits until the lock's holder is decided or the lock is gone, and aborts the holder after `lock_timeout`. Decisions are final, so
     /// they can be read from any replica.
-    pub(super) async fn resolve(&self, held: &HeldKey, deadline: Time) -> Result<LockOutcome, Error> {
+    pub(super) async fn resolve(&self, held_key: &HeldKey, deadline: Time) -> Result<LockOutcome, Error> {
         let abort_at = self.clock.now() + self.config.lock_timeout;
         let (mut polls, mut freshness) = (0_u32, Freshness::Any);
         loop {
-            let mut verdict = self.verdict(&held.holder, Freshness::Any, deadline).await?;
+            let mut verdict = self.verdict(&held_key.holder, Freshness::Any, deadline).await?;
             if mutated("coordinator/undecided-taken-for-aborted") {
                 verdict = verdict.or(Some(Verdict::Aborted));
             }
             if verdict.is_none() && self.clock.now() >= abort_at {
-                verdict = Some(self.abort_holder(held, deadline).await?);
+                verdict = Some(self.abort_holder(held_key, deadline).await?);
             }
             if let Some(verdict) = verdict {
-                if let Some(time) = verdict.time_of(&held.holder) {
+                if let Some(time) = verdict.time_of(&held_key.holder) {
                     return Ok(LockOutcome::Committed(time));
                 }
-                self.finish_abort(&held.holder, [held.key.clone()].into());
+                self.finish_abort(&held_key.holder, [held_key.key.clone()].into());
                 // A holder whose outcome has expired may have committed, if its lock was read from a lagging replica.
                 if !matches!(verdict, Verdict::Forgotten { .. }) {
                     return Ok(LockOutcome::Aborted);
@@ -84,7 +84,8 @@ impl Coordinator {
                 }
             }
             // A coordinator that gives up releases its locks without recording an abort in the primary.
-            if self.query(Query::Holds(held.clone()), freshness, deadline).await? == Answer::Holds(false) {
+            if self.query(Query::Holds(held_key.clone()), freshness, deadline).await? == Answer::Holds(false)
+            {
                 return Ok(LockOutcome::Gone(freshness));
             }
             if self.clock.now() >= deadline {
@@ -96,10 +97,14 @@ impl Coordinator {
     }
 
     /// Calls [`resolve`](Self::resolve) for a writer, and queues the release of the lock for the next command to the lock's partition.
-    pub(super) async fn clear(&self, held: HeldKey, deadline: Time) -> Result<LockOutcome, Error> {
-        let outcome = self.resolve(&held, deadline).await?;
+    pub(super) async fn resolve_and_release(
+        &self,
+        held_key: HeldKey,
+        deadline: Time,
+    ) -> Result<LockOutcome, Error> {
+        let outcome = self.resolve(&held_key, deadline).await?;
         if let LockOutcome::Committed(time) = outcome {
-            self.finish_for(held, time);
+            self.finish_foreign_commit(held_key, time);
         }
         Ok(outcome)
     }

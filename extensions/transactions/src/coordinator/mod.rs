@@ -59,7 +59,7 @@ impl Coordinator {
     }
 
     pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
-        TransactionName { born: self.now(), nonce: locked(&self.prng).roll(), primary }
+        TransactionName { created_at: self.now(), nonce: locked(&self.prng).roll(), primary }
     }
 
     fn group_of(&self, key: &[u8]) -> Result<GroupId, Error> {
@@ -103,8 +103,10 @@ impl Coordinator {
             resolutions: batch.resolutions,
             step,
         };
-        let late = || RouteError::OutcomeUnknown { reason: "it did not answer in time".into() };
-        let reply = within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(late)??;
+        let timeout_error =
+            || RouteError::OutcomeUnknown { reason: "the partition did not respond in time".into() };
+        let reply =
+            within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(timeout_error)??;
         batch.settlements.iter().for_each(|settlement| self.count_finished(settlement));
         match &reply {
             Reply::Prepared(time) => self.observe_time(*time),
@@ -126,16 +128,16 @@ impl Coordinator {
     }
 
     async fn query(&self, query: Query, freshness: Freshness, deadline: Time) -> Result<Answer, Error> {
-        let answer = within(&*self.clock, deadline, self.route.query(query, freshness)).await;
-        let answer = answer
-            .ok_or_else(|| Error::unavailable("it did not answer in time"))?
+        let response = within(&*self.clock, deadline, self.route.query(query, freshness)).await;
+        let response = response
+            .ok_or_else(|| Error::unavailable("the partition did not respond in time"))?
             .map_err(Error::of_route)?;
-        match &answer {
+        match &response {
             Answer::Rows { closed, .. } => self.observe_time(*closed),
             Answer::Verdict(Some(verdict)) => self.observe_verdict(verdict),
             _ => {}
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sleeps for an exponential backoff. Jitter separates competing transactions.

@@ -64,7 +64,7 @@ pub(super) struct ResolutionBatch {
 /// Counter of the secondary partitions that have yet to finish a commit.
 pub(super) struct Settlement {
     name: TransactionName,
-    left: AtomicUsize,
+    unfinished: AtomicUsize,
 }
 
 fn bytes_of(resolution: &Resolution) -> usize {
@@ -142,8 +142,8 @@ impl Coordinator {
             return;
         }
         let groups = self.by_group(keys, |key| key).unwrap_or_default();
-        let left = AtomicUsize::new(groups.len());
-        let settlement = Arc::new(Settlement { name: attempt.name.clone(), left });
+        let unfinished = AtomicUsize::new(groups.len());
+        let settlement = Arc::new(Settlement { name: attempt.name.clone(), unfinished });
         for (group, keys) in groups {
             let resolution = Resolution::Finish { attempt: attempt.clone(), keys, committed: Some(time) };
             self.outbox.push(group, resolution, Some(settlement.clone()), self.clock.now() + FLUSH_DELAY);
@@ -151,7 +151,7 @@ impl Coordinator {
     }
 
     /// Queues the commit of another coordinator's attempt, only in the partition in which its lock was found.
-    pub(super) fn finish_for(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
+    pub(super) fn finish_foreign_commit(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
         if let Ok(group) = self.group_of(&key) {
             let resolution =
                 Resolution::Finish { attempt: holder, keys: smallvec![key], committed: Some(time) };
@@ -167,8 +167,8 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn count_finished(&self, Settlement { name, left }: &Settlement) {
-        let mut is_last = left.fetch_sub(1, Ordering::AcqRel) == 1;
+    pub(super) fn count_finished(&self, Settlement { name, unfinished }: &Settlement) {
+        let mut is_last = unfinished.fetch_sub(1, Ordering::AcqRel) == 1;
         is_last |= mutated("coordinator/settled-by-the-first");
         if is_last && let Ok(group) = self.group_of(&name.primary) {
             self.outbox.push(group, Resolution::Settle(name.clone()), None, self.clock.now() + FLUSH_DELAY);
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn outbox_piggybacked_resolutions_wake_flush_task_once_per_delay() {
         let (outbox, group) = (Outbox::default(), GroupId(1));
-        let name = TransactionName { born: HybridTime::ZERO, nonce: 0, primary: Bytes::new() };
+        let name = TransactionName { created_at: HybridTime::ZERO, nonce: 0, primary: Bytes::new() };
         let notifies_at = |now: Time| {
             outbox.push(group, Resolution::Settle(name.clone()), None, now + FLUSH_DELAY);
             assert_eq!(outbox.take(group).resolutions.len(), 1);

@@ -1,4 +1,6 @@
 //! Reads within a transaction, snapshot reads at a timestamp, and reads of the current state.
+//!
+//! A timestamp is *closed* in a partition once only existing locks can still write at or before it.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +34,7 @@ impl Coordinator {
             self.check_closed(closed)?;
             let Row { key, version, intent } = rows.pop().ok_or_else(Error::unexpected)?;
             let Some((holder, write)) = intent else { return Ok(version) };
-            match self.clear(HeldKey { key, holder }, deadline).await? {
+            match self.resolve_and_release(HeldKey { key, holder }, deadline).await? {
                 LockOutcome::Committed(time) => return Ok(Version::written(write, time)),
                 LockOutcome::Aborted => return Ok(version),
                 LockOutcome::Gone(_) if self.clock.now() >= deadline => return Err(Error::Conflict),
@@ -74,10 +76,10 @@ impl Coordinator {
         let moment = if let Some(latest) = self.latest()? {
             latest
         } else {
-            let asked = self.batches(keys)?.into_iter();
-            let asked = asked.map(|keys| self.newest_rows(keys, Freshness::Linearizable, deadline));
-            let answers = try_join_all(asked).await?;
-            if let [(closed, rows)] = answers.as_slice()
+            let queries = self.batches(keys)?.into_iter();
+            let queries = queries.map(|keys| self.newest_rows(keys, Freshness::Linearizable, deadline));
+            let responses = try_join_all(queries).await?;
+            if let [(closed, rows)] = responses.as_slice()
                 && rows.iter().all(|row| row.intent.is_none())
             {
                 return Ok(View::new(
@@ -85,7 +87,7 @@ impl Coordinator {
                     rows.iter().map(|row| (row.key.clone(), row.version.clone())).collect(),
                 ));
             }
-            self.present(answers, deadline).await?
+            self.current_timestamp(responses, deadline).await?
         };
         self.try_read_at(moment, keys, deadline).await.map_err(|error| match error {
             Error::Collected { .. } => Error::Conflict,
@@ -94,28 +96,30 @@ impl Coordinator {
     }
 
     /// Returns the highest of the partitions' closed timestamps and the timestamps of commits that they have prepared but not yet finished.
-    async fn present(
+    async fn current_timestamp(
         &self,
-        answers: Vec<(HybridTime, Vec<Row>)>,
+        responses: Vec<(HybridTime, Vec<Row>)>,
         deadline: Time,
     ) -> Result<HybridTime, Error> {
-        let closed = answers.iter().map(|(closed, _)| *closed).max().unwrap_or_default();
-        let rows = answers.into_iter().flat_map(|(_, rows)| rows);
+        let closed = responses.iter().map(|(closed, _)| *closed).max().unwrap_or_default();
+        let rows = responses.into_iter().flat_map(|(_, rows)| rows);
         let mut holders: BTreeMap<_, _> = rows.filter_map(|row| Some((row.intent?.0, row.key))).collect();
         if mutated("coordinator/unfinished-commit-missed") {
             holders.clear();
         }
-        let asked =
+        let queries =
             holders.into_iter().map(|(holder, key)| self.commit_time(HeldKey { key, holder }, deadline));
-        Ok(try_join_all(asked).await?.into_iter().flatten().fold(closed, HybridTime::max))
+        Ok(try_join_all(queries).await?.into_iter().flatten().fold(closed, HybridTime::max))
     }
 
     /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not committed.
-    async fn commit_time(&self, held: HeldKey, deadline: Time) -> Result<Option<HybridTime>, Error> {
-        match self.verdict(&held.holder, Freshness::Linearizable, deadline).await? {
+    async fn commit_time(&self, held_key: HeldKey, deadline: Time) -> Result<Option<HybridTime>, Error> {
+        match self.verdict(&held_key.holder, Freshness::Linearizable, deadline).await? {
             // The primary's record has expired. Retry the read of the lock's partition once the lock is gone.
-            Some(Verdict::Forgotten { .. }) => self.resolve(&held, deadline).await.and(Err(Error::Conflict)),
-            verdict => Ok(verdict.and_then(|verdict| verdict.time_of(&held.holder))),
+            Some(Verdict::Forgotten { .. }) => {
+                self.resolve(&held_key, deadline).await.and(Err(Error::Conflict))
+            }
+            verdict => Ok(verdict.and_then(|verdict| verdict.time_of(&held_key.holder))),
         }
     }
 
@@ -129,8 +133,8 @@ impl Coordinator {
     }
 
     async fn try_read_at(&self, moment: HybridTime, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
-        let asked = self.batches(keys)?.into_iter().map(|keys| self.batch_at(moment, keys, deadline));
-        Ok(View::new(moment, try_join_all(asked).await?.into_iter().flatten().collect()))
+        let queries = self.batches(keys)?.into_iter().map(|keys| self.batch_at(moment, keys, deadline));
+        Ok(View::new(moment, try_join_all(queries).await?.into_iter().flatten().collect()))
     }
 
     /// Reads keys of one partition at `moment`. Waits only for locks that existed when `moment` was closed, so writers cannot starve the read.
@@ -144,7 +148,7 @@ impl Coordinator {
         let (mut freshness, mut is_closed) = (Freshness::Any, false);
         while let Some(first) = keys.first().cloned() {
             if self.clock.now() >= deadline {
-                return Err(Error::unavailable("it did not answer in time"));
+                return Err(Error::unavailable("the partition did not respond in time"));
             }
             let query = Query::Read { keys: keys.clone(), moment: Some(moment) };
             match self.query(query, freshness, deadline).await? {
@@ -193,12 +197,12 @@ impl Coordinator {
     ) -> Result<(Bytes, Result<Version, Freshness>), Error> {
         let Row { key, version, intent } = row;
         let Some((holder, write)) = intent else { return Ok((key, Ok(version))) };
-        let held = HeldKey { key, holder };
-        let version = match self.resolve(&held, deadline).await? {
+        let held_key = HeldKey { key, holder };
+        let version = match self.resolve(&held_key, deadline).await? {
             LockOutcome::Committed(time) if time <= moment => Ok(Version::written(write, time)),
             LockOutcome::Committed(_) | LockOutcome::Aborted => Ok(version),
             LockOutcome::Gone(needed) => Err(needed),
         };
-        Ok((held.key, version))
+        Ok((held_key.key, version))
     }
 }

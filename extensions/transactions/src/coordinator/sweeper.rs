@@ -61,7 +61,7 @@ impl Coordinator {
                 while jobs.tasks.join_next().await.is_some() {}
             }
             jobs.forget_finished();
-            if self.check_wall() {
+            if self.refresh_anchor() {
                 let this = self.clone();
                 jobs.start(Job::AskLogTime, async move { this.ask_log_time().await });
             }
@@ -90,9 +90,11 @@ impl Coordinator {
             for commit in unsettled.into_iter().filter(|commit| suspects.contains(&commit.attempt)) {
                 self.finish_commit(&commit.attempt, commit.keys, commit.time);
             }
-            stuck.extend(locks.into_iter().filter(|held| suspects.contains(&held.holder)));
+            stuck.extend(locks.into_iter().filter(|held_key| suspects.contains(&held_key.holder)));
         }
-        for (primary, locks) in self.by_group(stuck, |held| &held.holder.name.primary).unwrap_or_default() {
+        for (primary, locks) in
+            self.by_group(stuck, |held_key| &held_key.holder.name.primary).unwrap_or_default()
+        {
             jobs.start(Job::BreakLocks { primary }, self.clone().break_locks(locks));
         }
         seen
@@ -102,7 +104,7 @@ impl Coordinator {
     async fn leftovers(&self, key: &Bytes, deadline: Time) -> Leftovers {
         let (mut all, mut query) = (Leftovers::default(), Query::Leftovers(key.clone()));
         while let Ok(Answer::Leftovers(mut page)) = self.query(query, Freshness::Any, deadline).await {
-            let last = page.cut();
+            let last = page.truncate_page();
             all.locks.append(&mut page.locks);
             all.unsettled.append(&mut page.unsettled);
             all = Leftovers { locks: all.locks, unsettled: all.unsettled, ..page };
@@ -118,17 +120,18 @@ impl Coordinator {
     async fn break_locks(self: Arc<Self>, locks: Vec<HeldKey>) {
         for locks in locks.chunks(ABORTS_MAX) {
             let deadline = self.deadline();
-            let broken = join_all(locks.iter().map(|held| self.break_lock(held.clone(), deadline))).await;
+            let broken =
+                join_all(locks.iter().map(|held_key| self.break_lock(held_key.clone(), deadline))).await;
             if broken.iter().all(Result::is_err) {
                 return;
             }
         }
     }
 
-    async fn break_lock(&self, held: HeldKey, deadline: Time) -> Result<(), Error> {
-        match self.abort_holder(&held, deadline).await?.time_of(&held.holder) {
-            Some(time) => self.finish_for(held, time),
-            None => self.finish_abort(&held.holder, [held.key].into()),
+    async fn break_lock(&self, held_key: HeldKey, deadline: Time) -> Result<(), Error> {
+        match self.abort_holder(&held_key, deadline).await?.time_of(&held_key.holder) {
+            Some(time) => self.finish_foreign_commit(held_key, time),
+            None => self.finish_abort(&held_key.holder, [held_key.key].into()),
         }
         Ok(())
     }

@@ -64,12 +64,12 @@ impl Coordinator {
         if mutated("timing/step-followed") {
             return None;
         }
-        let (then, since) = timing.anchor;
+        let (anchor_time, since) = timing.anchor;
         // The anchor is usually recent, which saves a read of the monotonic clock.
-        if !self.is_too_far(wall, then) || self.config.clock_bound_wait {
+        if !self.is_too_far(wall, anchor_time) || self.config.clock_bound_wait {
             return None;
         }
-        let steady = LogTime(then.0.saturating_add(millis(self.clock.now().since(since))));
+        let steady = LogTime(anchor_time.0.saturating_add(millis(self.clock.now().since(since))));
         (self.is_too_far(wall, steady) && wall.millis_since(steady) < LOG_LAG_MS_MAX).then_some(steady)
     }
 
@@ -78,7 +78,7 @@ impl Coordinator {
     }
 
     /// Moves the anchor to the wall clock, unless the wall clock was stepped. Returns true if it was stepped.
-    pub(super) fn check_wall(&self) -> bool {
+    pub(super) fn refresh_anchor(&self) -> bool {
         let mut timing = locked(&self.timing);
         let (wall, now) = (self.clock.wall(), self.clock.now());
         let is_stepped = self.substitute_for(wall, &timing).is_some();
@@ -136,7 +136,7 @@ impl Coordinator {
         } else if millis(refused.by) < LOG_LAG_MS_MAX {
             self.ask_reference_partition(refused.time, deadline).await
         } else {
-            self.await_comparison(deadline).await
+            self.await_clock_comparison(deadline).await
         }
     }
 
@@ -158,7 +158,7 @@ impl Coordinator {
 
     /// Sleeps and returns true if the members may not have compared their clocks yet. After the comparison, log time follows a step of
     /// `LOG_LAG_MS_MAX` or more at once.
-    async fn await_comparison(&self, deadline: Time) -> bool {
+    async fn await_clock_comparison(&self, deadline: Time) -> bool {
         let again = self.clock.now() + COMPARISON_BACKOFF;
         let spent = self.config.request_deadline.saturating_sub(deadline.since(again));
         let mut is_worth_it = spent < COMPARED_WITHIN.min(self.config.request_deadline);

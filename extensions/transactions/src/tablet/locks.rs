@@ -33,26 +33,27 @@ struct Lock {
 }
 
 impl Locks {
-    fn of(&self, key: &Bytes) -> &[Lock] {
+    fn locks_on(&self, key: &Bytes) -> &[Lock] {
         self.by_key.get(key).map_or(&[], SmallVec::as_slice)
     }
 
     pub(super) fn holds(&self, key: &Bytes, holder: &Attempt) -> bool {
-        self.of(key).iter().any(|lock| lock.holder == *holder)
+        self.locks_on(key).iter().any(|lock| lock.holder == *holder)
     }
 
     /// Returns a lock of another attempt that conflicts with `access`.
     pub(super) fn conflicting_lock(&self, attempt: &Attempt, access: &Access) -> Option<HeldKey> {
-        let locks = self.of(&access.key);
-        let needs_all = access.write.is_some() || locks.len() >= READERS_MAX;
-        let lock =
-            locks.iter().find(|lock| lock.holder != *attempt && (needs_all || lock.write.is_some()))?;
+        let locks = self.locks_on(&access.key);
+        let conflicts_with_readers = access.write.is_some() || locks.len() >= READERS_MAX;
+        let lock = locks
+            .iter()
+            .find(|lock| lock.holder != *attempt && (conflicts_with_readers || lock.write.is_some()))?;
         Some(HeldKey { key: access.key.clone(), holder: lock.holder.clone() })
     }
 
     /// Returns the prepared write of `key`, if it may commit at or before `moment`.
     pub(super) fn intent(&self, key: &Bytes, moment: HybridTime) -> Option<(Attempt, Write)> {
-        let lock = self.of(key).first().filter(|lock| lock.time <= moment)?;
+        let lock = self.locks_on(key).first().filter(|lock| lock.time <= moment)?;
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
 
@@ -68,11 +69,11 @@ impl Locks {
     pub(super) fn release(&mut self, holder: &Attempt, mut prepared: impl FnMut(Bytes, Write)) {
         for key in self.by_holder.remove(holder).unwrap_or_default() {
             let mut locks = self.by_key.remove(&key).unwrap_or_default();
-            let own = locks.iter().position(|lock| lock.holder == *holder).map(|at| locks.remove(at));
+            let released = locks.iter().position(|lock| lock.holder == *holder).map(|at| locks.remove(at));
             if !locks.is_empty() {
                 self.by_key.insert(key.clone(), locks);
             }
-            if let Some(write) = own.and_then(|lock| lock.write) {
+            if let Some(write) = released.and_then(|lock| lock.write) {
                 prepared(key, write);
             }
         }
@@ -80,11 +81,11 @@ impl Locks {
 
     /// Returns one locked key of each holder after `after`, oldest holder first.
     pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = HeldKey> {
-        let held = |(holder, keys): (&Attempt, &Keys)| {
+        let held_key = |(holder, keys): (&Attempt, &Keys)| {
             Some(HeldKey { key: keys.first()?.clone(), holder: holder.clone() })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_holder.range((start, Bound::Unbounded)).filter_map(held)
+        self.by_holder.range((start, Bound::Unbounded)).filter_map(held_key)
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {

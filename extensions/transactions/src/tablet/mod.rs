@@ -65,8 +65,8 @@ impl Tablet {
         self.clock.tick(LogTime::ZERO)
     }
 
-    fn undecided(&self, attempt: &Attempt) -> Result<(), Reply> {
-        self.outcomes.of(attempt).map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
+    fn check_undecided(&self, attempt: &Attempt) -> Result<(), Reply> {
+        self.outcomes.verdict_of(attempt).map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
     }
 
     /// Checks that the versions that were read are still the newest, and that no lock conflicts.
@@ -75,8 +75,8 @@ impl Tablet {
             if mutated("tablet/blind-write-ignores-locks") {
                 let Some(_) = access.read else { continue };
             }
-            if let Some(held) = self.locks.conflicting_lock(attempt, access) {
-                return Err(Reply::Conflict(Some(held)));
+            if let Some(held_key) = self.locks.conflicting_lock(attempt, access) {
+                return Err(Reply::Conflict(Some(held_key)));
             }
             let newest = || self.versions.at(&access.key, HybridTime::MAX).time;
             let mut has_changed = access.read.is_some_and(|read| read != newest());
@@ -92,18 +92,18 @@ impl Tablet {
         match step {
             Step::Prepare { attempt, after, accesses } => {
                 if !mutated("tablet/late-prepare-locks") {
-                    self.undecided(&attempt)?;
+                    self.check_undecided(&attempt)?;
                 }
-                self.observe(after.max(attempt.name.born), limits)?;
+                self.observe(after.max(attempt.name.created_at), limits)?;
                 self.validate(&attempt, &accesses)?;
                 Ok(Reply::Prepared(self.lock(&attempt, accesses)))
             }
-            Step::Commit { attempt, after, accesses, prepared, answer } => {
+            Step::Commit { attempt, after, accesses, prepared, encoded_result } => {
                 self.admit(&attempt, limits)?;
                 let checked = self.observe(after, limits).and_then(|()| self.validate(&attempt, &accesses));
                 // The coordinator releases the attempt's locks after this rejection, so the attempt must never commit.
-                checked.inspect_err(|_| self.outcomes.end(attempt.clone(), self.now_ms))?;
-                let commit = Commit { number: attempt.number, time: self.tick(), answer };
+                checked.inspect_err(|_| self.outcomes.record_ended(attempt.clone(), self.now_ms))?;
+                let commit = Commit { number: attempt.number, time: self.tick(), encoded_result };
                 for (key, write) in
                     accesses.into_iter().filter_map(|access| Some((access.key, access.write?)))
                 {
@@ -117,7 +117,7 @@ impl Tablet {
                     self.admit(&attempt, limits)?;
                 }
                 if !mutated("tablet/abort-unrecorded") {
-                    self.outcomes.end(attempt, self.now_ms);
+                    self.outcomes.record_ended(attempt, self.now_ms);
                 }
                 Ok(Reply::Decided(Verdict::Aborted))
             }
@@ -130,8 +130,8 @@ impl Tablet {
     /// Checks that the primary may decide the attempt. A name from the future is rejected without a record: evicting such a record later
     /// would expire all earlier names. The rejection is final only because the router executes a command at most once.
     fn admit(&mut self, attempt: &Attempt, limits: Limits) -> Result<(), Reply> {
-        self.undecided(attempt)?;
-        self.observe(attempt.name.born, limits)
+        self.check_undecided(attempt)?;
+        self.observe(attempt.name.created_at, limits)
     }
 
     fn lock(&mut self, attempt: &Attempt, mut accesses: Vec<Access>) -> HybridTime {
@@ -144,10 +144,10 @@ impl Tablet {
     }
 
     fn withdraw(&mut self, name: TransactionName, limits: Limits) -> Result<Reply, Reply> {
-        if let Some(verdict) = self.outcomes.of_name(&name) {
+        if let Some(verdict) = self.outcomes.verdict_of_name(&name) {
             return Ok(Reply::Decided(verdict));
         }
-        self.observe(name.born, limits)?;
+        self.observe(name.created_at, limits)?;
         self.outcomes.withdraw(name, self.now_ms);
         Ok(Reply::Decided(Verdict::Withdrawn))
     }
@@ -163,8 +163,8 @@ impl Tablet {
             self.clock.advance(committed.unwrap_or_default());
         }
         // A name from the future has locked nothing, and gets no record.
-        if self.observe(attempt.name.born, limits).is_ok() {
-            self.outcomes.end(attempt, self.now_ms);
+        if self.observe(attempt.name.created_at, limits).is_ok() {
+            self.outcomes.record_ended(attempt, self.now_ms);
         }
     }
 
@@ -236,8 +236,8 @@ impl Queryable for Tablet {
     fn query(&self, query: Query) -> Answer {
         match query {
             Query::Read { keys, moment } => self.read(keys, moment),
-            Query::Verdict(attempt) => Answer::Verdict(self.outcomes.of(&attempt)),
-            Query::Holds(held) => Answer::Holds(self.locks.holds(&held.key, &held.holder)),
+            Query::Verdict(attempt) => Answer::Verdict(self.outcomes.verdict_of(&attempt)),
+            Query::Holds(held_key) => Answer::Holds(self.locks.holds(&held_key.key, &held_key.holder)),
             Query::Leftovers(_) => Answer::Leftovers(self.leftovers(None)),
             Query::MoreLeftovers { after, .. } => Answer::Leftovers(self.leftovers(Some(&after))),
         }

@@ -36,30 +36,30 @@ pub(super) struct Outcomes {
 }
 
 fn bytes_of(name: &TransactionName, commit: Option<&Commit>) -> u64 {
-    RECORD_BYTES + (name.primary.len() + commit.map_or(0, |commit| commit.answer.len())) as u64
+    RECORD_BYTES + (name.primary.len() + commit.map_or(0, |commit| commit.encoded_result.len())) as u64
 }
 
 impl Outcomes {
     /// Returns the decision that applies to all attempts under `name`.
-    pub(super) fn of_name(&self, name: &TransactionName) -> Option<Verdict> {
+    pub(super) fn verdict_of_name(&self, name: &TransactionName) -> Option<Verdict> {
         if let Some((commit, _)) = self.unsettled.get(name) {
             return Some(Verdict::Committed(commit.clone()));
         }
         match self.settled.get(name) {
             Some((_, commit)) => Some(commit.clone().map_or(Verdict::Withdrawn, Verdict::Committed)),
-            None => (name.born < self.floor).then_some(Verdict::Forgotten { floor: self.floor }),
+            None => (name.created_at < self.floor).then_some(Verdict::Forgotten { floor: self.floor }),
         }
     }
 
-    pub(super) fn of(&self, attempt: &Attempt) -> Option<Verdict> {
-        self.of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
+    pub(super) fn verdict_of(&self, attempt: &Attempt) -> Option<Verdict> {
+        self.verdict_of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
     }
 
     pub(super) fn commit(&mut self, name: TransactionName, commit: Commit, prepared: Keys, now_ms: u64) {
         let mut is_settled = prepared.is_empty();
         is_settled |= mutated("outcomes/unsettled-commit-expires");
         if is_settled {
-            self.remember(name, Some(commit), now_ms);
+            self.record_settled(name, Some(commit), now_ms);
         } else {
             self.unsettled.insert(name, (commit, prepared));
         }
@@ -67,21 +67,21 @@ impl Outcomes {
 
     pub(super) fn settle(&mut self, name: TransactionName, now_ms: u64) {
         if let Some((commit, _)) = self.unsettled.remove(&name) {
-            self.remember(name, Some(commit), now_ms);
+            self.record_settled(name, Some(commit), now_ms);
         }
     }
 
     pub(super) fn withdraw(&mut self, name: TransactionName, now_ms: u64) {
-        self.remember(name, None, now_ms);
+        self.record_settled(name, None, now_ms);
     }
 
-    fn remember(&mut self, name: TransactionName, commit: Option<Commit>, now_ms: u64) {
+    fn record_settled(&mut self, name: TransactionName, commit: Option<Commit>, now_ms: u64) {
         self.bytes += bytes_of(&name, commit.as_ref());
         self.settled.insert(name, (now_ms, commit));
     }
 
-    pub(super) fn end(&mut self, attempt: Attempt, now_ms: u64) {
-        if attempt.name.born >= self.floor && !self.ended.contains_key(&attempt) {
+    pub(super) fn record_ended(&mut self, attempt: Attempt, now_ms: u64) {
+        if attempt.name.created_at >= self.floor && !self.ended.contains_key(&attempt) {
             self.bytes += bytes_of(&attempt.name, None);
             self.ended.insert(attempt, now_ms);
         }
@@ -101,8 +101,8 @@ impl Outcomes {
 
     /// Returns the next record to expire: its name's creation timestamp, its log time, and whether it is in `settled`.
     fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
-        let settled = self.settled.get_min().map(|(name, (at_ms, _))| (name.born, *at_ms, true));
-        let ended = self.ended.get_min().map(|(attempt, at_ms)| (attempt.name.born, *at_ms, false));
+        let settled = self.settled.get_min().map(|(name, (at_ms, _))| (name.created_at, *at_ms, true));
+        let ended = self.ended.get_min().map(|(attempt, at_ms)| (attempt.name.created_at, *at_ms, false));
         settled.into_iter().chain(ended).min()
     }
 
@@ -114,13 +114,13 @@ impl Outcomes {
     /// Removes up to `count` expired records, and further records while the byte limit is exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
-            let Some((born, at_ms, is_settled)) = self.oldest() else { return };
+            let Some((created_at, at_ms, is_settled)) = self.oldest() else { return };
             let is_due = removed < count && now_ms.saturating_sub(at_ms) >= limits.outcome_ms;
             if !is_due && self.bytes <= limits.outcome_bytes_max {
                 return;
             }
             if !mutated("outcomes/floor-stays") {
-                self.floor = self.floor.max(born.next());
+                self.floor = self.floor.max(created_at.next());
             }
             let freed = if is_settled {
                 ord_map::pop_first(&mut self.settled)

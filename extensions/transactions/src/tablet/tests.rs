@@ -15,6 +15,7 @@ use crate::protocol::{
 };
 use crate::time::HybridTime;
 
+/// An arbitrary start time, in milliseconds since the Unix epoch.
 const NOON: u64 = 1_800_000_000_000;
 const YEAR_MS: u64 = 365 * 86_400_000;
 const LIMITS: Limits = Limits {
@@ -73,7 +74,7 @@ impl Log {
     fn attempt(&mut self, primary: &str) -> Attempt {
         self.names += 1;
         Attempt {
-            name: TransactionName { born: at(self.now), nonce: self.names, primary: bytes(primary) },
+            name: TransactionName { created_at: at(self.now), nonce: self.names, primary: bytes(primary) },
             number: 1,
         }
     }
@@ -87,7 +88,7 @@ impl Log {
         self.apply(Vec::new(), step)
     }
 
-    fn pass(&mut self, millis: u64) {
+    fn advance_time(&mut self, millis: u64) {
         self.now += millis;
         self.step(Step::Collect(Bytes::new()));
     }
@@ -102,8 +103,8 @@ impl Log {
 
     fn commit(&mut self, attempt: &Attempt, accesses: &[Access], prepared: &[&str]) -> Reply {
         let (attempt, accesses) = (attempt.clone(), accesses.to_vec());
-        let (prepared, answer) = (prepared.iter().map(|key| bytes(key)).collect(), bytes("done"));
-        self.step(Step::Commit { attempt, after: at(self.now), accesses, prepared, answer })
+        let (prepared, encoded_result) = (prepared.iter().map(|key| bytes(key)).collect(), bytes("done"));
+        self.step(Step::Commit { attempt, after: at(self.now), accesses, prepared, encoded_result })
     }
 
     fn write(&mut self, accesses: &[Access]) -> HybridTime {
@@ -166,9 +167,13 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
             }
         }
         assert!((1..KEYS.len() * 60).contains(&refused), "seed {seed}");
-        halves.iter_mut().for_each(|half| half.pass(LIMITS.outcome_ms + 1));
-        let kept: usize = halves.iter().map(|half| half.tablet.versions.count()).sum();
-        assert_eq!(kept, states[60].1.len(), "seed {seed}: one version for each value, none for a deletion");
+        halves.iter_mut().for_each(|half| half.advance_time(LIMITS.outcome_ms + 1));
+        let version_count: usize = halves.iter().map(|half| half.tablet.versions.count()).sum();
+        assert_eq!(
+            version_count,
+            states[60].1.len(),
+            "seed {seed}: one version for each value, none for a deletion"
+        );
         assert!(halves.iter().all(|half| half.tablet.leftovers(None) == Leftovers::default()));
     }
 }
@@ -192,7 +197,7 @@ pub(crate) fn lock_is_shared_by_readers_and_exclusive_for_writer() {
     assert!(matches!(log.prepare(&one, &[read("a", version)]), Reply::Prepared(_)));
     assert!(matches!(log.prepare(&two, &[read("a", version)]), Reply::Prepared(_)));
     assert_eq!(log.prepare(&writer, &[put("b", "2"), put("a", "2")]), locked_by("a", &one));
-    assert_eq!(log.row("b", None).unwrap().intent, None, "it locks all or nothing");
+    assert_eq!(log.row("b", None).unwrap().intent, None, "a prepare locks all its keys or none");
     log.finish(&one, None);
     assert_eq!(log.prepare(&writer, &[put("a", "2")]), locked_by("a", &two));
     log.finish(&two, Some(at(NOON + 900)));
@@ -200,7 +205,11 @@ pub(crate) fn lock_is_shared_by_readers_and_exclusive_for_writer() {
     assert!(time > at(NOON + 900), "the writer comes after the reader");
     let reader = log.attempt("x");
     assert_eq!(log.prepare(&reader, &[read("a", version)]), locked_by("a", &writer));
-    assert_eq!(log.row("a", Some(version)).unwrap().intent, None, "it cannot commit so early");
+    assert_eq!(
+        log.row("a", Some(version)).unwrap().intent,
+        None,
+        "the writer cannot commit at or before this timestamp"
+    );
     assert_eq!(log.row("a", Some(time)).unwrap().intent, Some((writer, Write(Some(bytes("2"))))));
 }
 
@@ -232,7 +241,7 @@ fn prepare_after_abort_locks_nothing() {
     let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
     for (half, key) in [(&mut log, "a"), (&mut upper, "z")] {
         assert_eq!(half.prepare(&attempt, &[put(key, "1")]), Reply::Decided(Verdict::Aborted));
-        half.pass(LIMITS.outcome_ms + 1);
+        half.advance_time(LIMITS.outcome_ms + 1);
         assert!(matches!(
             half.prepare(&attempt, &[put(key, "1")]),
             Reply::Decided(Verdict::Forgotten { .. })
@@ -249,7 +258,7 @@ fn duplicate_prepare_and_finish_write_once() {
     let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1")]) else { panic!() };
     log.finish(&attempt, Some(time));
     log.write(&[delete("a")]);
-    log.pass(LIMITS.history_ms);
+    log.advance_time(LIMITS.history_ms);
     log.prepare(&attempt, &[put("a", "1")]);
     log.finish(&attempt, Some(time));
     assert_eq!((log.value("a", None), log.tablet.versions.count()), (None, 0));
@@ -261,14 +270,14 @@ fn unsettled_commit_never_expires() {
     let attempt = log.attempt("z");
     let commit = log.commit(&attempt, &[], &["far"]);
     log.tablet = log.tablet.split_off(b"m");
-    log.pass(YEAR_MS);
+    log.advance_time(YEAR_MS);
     assert_eq!(log.step(Step::Abort(attempt.clone())), commit);
     assert_eq!(log.tablet.leftovers(None).unsettled[0].keys[..], [bytes("far")]);
     assert_eq!(
         log.apply(vec![Resolution::Settle(attempt.name.clone())], Step::Abort(attempt.clone())),
         commit
     );
-    log.pass(LIMITS.outcome_ms);
+    log.advance_time(LIMITS.outcome_ms);
     assert!(matches!(log.commit(&attempt, &[], &[]), Reply::Decided(Verdict::Forgotten { .. })));
     assert_eq!(log.tablet.leftovers(None), Leftovers::default());
 }
@@ -302,11 +311,11 @@ fn large_records_after_small_records_stay_within_limits() {
     for _ in 0..20 {
         log.now += 1;
         let (attempt, after, accesses) = (log.attempt("a"), at(log.now), vec![put("a", &large)]);
-        let (prepared, answer) = (Keys::new(), bytes(&large));
-        committed(log.step(Step::Commit { attempt, after, accesses, prepared, answer }));
+        let (prepared, encoded_result) = (Keys::new(), bytes(&large));
+        committed(log.step(Step::Commit { attempt, after, accesses, prepared, encoded_result }));
     }
-    let held = log.tablet.into_bytes().unwrap().len();
-    assert!(held < 2 * limit as usize + 2 * TRANSACTION_BYTES_MAX, "{held}");
+    let snapshot_bytes = log.tablet.into_bytes().unwrap().len();
+    assert!(snapshot_bytes < 2 * limit as usize + 2 * TRANSACTION_BYTES_MAX, "{snapshot_bytes}");
 }
 
 #[test]
@@ -328,7 +337,7 @@ fn command_from_next_year_changes_nothing() {
     log.write(&[put("a", "1")]);
     let (before, moment) = (log.tablet.clone(), at(NOON + YEAR_MS));
     let attempt =
-        Attempt { name: TransactionName { born: moment, nonce: 0, primary: bytes("a") }, number: 1 };
+        Attempt { name: TransactionName { created_at: moment, nonce: 0, primary: bytes("a") }, number: 1 };
     let replies = [
         log.prepare(&attempt, &[put("a", "2")]),
         log.commit(&attempt, &[put("a", "2")], &[]),
@@ -346,7 +355,7 @@ fn new_name_after_log_time_jump_is_accepted() {
     let mut log = Log::new();
     let old = log.attempt("a");
     log.commit(&old, &[put("a", "1")], &[]);
-    log.pass(YEAR_MS);
+    log.advance_time(YEAR_MS);
     log.now = NOON + 1;
     assert!(matches!(log.commit(&old, &[put("a", "1")], &[]), Reply::Decided(Verdict::Forgotten { .. })));
     assert_eq!(log.write(&[put("a", "2")]).wall(), LogTime(NOON + 1));
@@ -368,13 +377,13 @@ fn may_block_is_true_for_many_keys_but_not_for_default_history() {
 /// Returns a tablet with data in every part of its state, and a command of each kind.
 fn sample_state() -> (Log, Vec<Command>) {
     let mut log = Log::new();
-    let [held, decided, next] = ["x", "a", "b"].map(|primary| log.attempt(primary));
+    let [holding, decided, next] = ["x", "a", "b"].map(|primary| log.attempt(primary));
     log.write(&[put("a", "1")]);
     log.write(&[delete("a")]);
-    log.prepare(&held, &[put("b", "2"), read("c", HybridTime::ZERO)]);
+    log.prepare(&holding, &[put("b", "2"), read("c", HybridTime::ZERO)]);
     let time = committed(log.commit(&decided, &[], &["far"]));
     let resolutions = vec![
-        Resolution::Finish { attempt: held, keys: [bytes("b")].into(), committed: Some(time) },
+        Resolution::Finish { attempt: holding, keys: [bytes("b")].into(), committed: Some(time) },
         Resolution::Settle(decided.name),
     ];
     let accesses = vec![put("a", "3"), read("b", time)];
@@ -385,7 +394,7 @@ fn sample_state() -> (Log, Vec<Command>) {
             after: time,
             accesses,
             prepared: [bytes("z")].into(),
-            answer: bytes("ok"),
+            encoded_result: bytes("ok"),
         },
         Step::Abort(next.clone()),
         Step::Withdraw(next.name),

@@ -132,7 +132,9 @@ mod tests {
                     let Some((time, _)) = map.at(&key, earlier) else { continue };
                     let is_deletion = model[&(key.clone(), time)] == Write(None);
                     assert_eq!(map.collect(&key, time), is_deletion);
-                    model.retain(|(held, at), _| *held != key || *at > time || *at == time && !is_deletion);
+                    model.retain(|(model_key, at), _| {
+                        *model_key != key || *at > time || *at == time && !is_deletion
+                    });
                 }
                 roll => {
                     let time = if roll < 60 { earlier } else { now };

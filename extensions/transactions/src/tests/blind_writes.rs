@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use testkit::Random;
 
 use super::clients::key;
-use super::scripted::SPREAD;
+use super::scripted::PARTITION_KEYS;
 use super::world::{Backend, HOSTS, Scenario, World};
 use crate::{HybridTime, Table};
 
 /// Writes `number` to all 3 keys. Returns a timestamp at or after the commit, or `None` on error.
 async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
-    let mut keys = SPREAD.map(key);
-    keys.rotate_left(number as usize % SPREAD.len());
+    let mut keys = PARTITION_KEYS.map(key);
+    keys.rotate_left(number as usize % PARTITION_KEYS.len());
     table.transact(async |t| keys.iter().try_for_each(|key| t.put(key, number))).await.ok()?;
     Some(table.now())
 }
@@ -28,8 +28,8 @@ fn overwrite_under_faults(seed: u64) -> usize {
         let views = views.clone();
         world.sim.spawn(random.between(1, HOSTS), async move |app, _| {
             let committed = overwrite(app.table.clone(), number).await?;
-            let past = app.table.read_at(committed, SPREAD.map(key)).await;
-            let present = app.table.read(SPREAD.map(key)).await;
+            let past = app.table.read_at(committed, PARTITION_KEYS.map(key)).await;
+            let present = app.table.read(PARTITION_KEYS.map(key)).await;
             views.lock().unwrap().extend(past.into_iter().chain(present));
             Some(())
         });
@@ -37,7 +37,7 @@ fn overwrite_under_faults(seed: u64) -> usize {
     }
     let views = views.lock().unwrap();
     for view in views.iter() {
-        let [first, others @ ..] = SPREAD.map(|it| view.get::<u64>(key(it)).unwrap());
+        let [first, others @ ..] = PARTITION_KEYS.map(|it| view.get::<u64>(key(it)).unwrap());
         assert!(first.is_some() && others == [first; 2], "seed {seed}: {first:?}, {others:?}");
     }
     views.len()
@@ -46,5 +46,5 @@ fn overwrite_under_faults(seed: u64) -> usize {
 #[test]
 pub(super) fn blind_writes_have_one_order_in_all_partitions() {
     let views: usize = (0..8).map(overwrite_under_faults).sum();
-    assert!(views > 400, "{views} views prove little");
+    assert!(views > 400, "{views} views are too few");
 }

@@ -57,7 +57,7 @@ const IN_SCRIPTS: [(&str, fn()); 22] = [
     ("versions/deletion-leaves-horizon", tablet::read_after_collection_and_split_matches_model_or_fails),
 ];
 
-fn with<T>(bug: &'static str, work: impl FnOnce() -> T) -> T {
+fn with_bug<T>(bug: &'static str, work: impl FnOnce() -> T) -> T {
     SEEDED.set(bug);
     let done = work();
     SEEDED.set("");
@@ -67,7 +67,7 @@ fn with<T>(bug: &'static str, work: impl FnOnce() -> T) -> T {
 fn assert_caught(backend: Backend, (bug, property, first): Bug, seeds: u64) {
     let breaks =
         |seed: &u64| simulate(scenario(backend, *seed)).is_err_and(|Violation(broken, _)| broken == property);
-    let found = with(bug, || (first..first + seeds).find(breaks));
+    let found = with_bug(bug, || (first..first + seeds).find(breaks));
     println!("{bug} breaks {property:?} on {backend:?} with seed {found:?}");
     assert!(found.is_some(), "{bug} does not break {property:?} on {backend:?}");
 }
@@ -89,6 +89,6 @@ fn seeded_bugs_on_real_partitions_violate_their_properties() {
 #[ignore = "takes long"]
 fn seeded_bugs_fail_their_scripted_tests() {
     for (bug, script) in IN_SCRIPTS {
-        assert!(with(bug, || std::panic::catch_unwind(script)).is_err(), "{bug} is not noticed");
+        assert!(with_bug(bug, || std::panic::catch_unwind(script)).is_err(), "{bug} is not noticed");
     }
 }

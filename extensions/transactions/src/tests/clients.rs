@@ -7,7 +7,7 @@ use std::time::Duration;
 use testkit::Random;
 use testkit::hosts::Process;
 
-use super::history::{Answer, History, Key, Lists, Operation};
+use super::history::{History, Key, Lists, Operation, Response};
 use super::nemesis::FaultState;
 use crate::{Error, HybridTime, Table, Transaction, TransactionName, View};
 
@@ -19,13 +19,13 @@ pub(super) const fn key(key: Key) -> [u8; 1] {
 
 /// Returns the key to which a list is moved when its key is deleted, or `None` for keys that are never deleted. The checkers join both
 /// parts into one list, so a lost, early or undone deletion shows as missing or duplicate numbers.
-fn archive(of: Key) -> Option<Vec<u8>> {
-    (of % 4 == 3).then(|| [&key(of)[..], b"'"].concat())
+fn archive(list_key: Key) -> Option<Vec<u8>> {
+    (list_key % 4 == 3).then(|| [&key(list_key)[..], b"'"].concat())
 }
 
 /// Returns the table keys that store the lists of `keys`, the archive of each list first.
 pub(super) fn stored(keys: &[Key]) -> Vec<Vec<u8>> {
-    keys.iter().flat_map(|it| archive(*it).into_iter().chain([key(*it).to_vec()])).collect()
+    keys.iter().flat_map(|list_key| archive(*list_key).into_iter().chain([key(*list_key).to_vec()])).collect()
 }
 
 /// State shared by the clients of all processes.
@@ -69,18 +69,20 @@ impl Plan {
 
     async fn work(&self, t: &mut Transaction) -> Result<Lists, Failure> {
         let mut read = Lists::new();
-        for it in self.appends.iter().chain(&self.reads) {
-            let mut newer: Vec<u32> = t.get(key(*it)).await?.unwrap_or_default();
+        for list_key in self.appends.iter().chain(&self.reads) {
+            let mut newer: Vec<u32> = t.get(key(*list_key)).await?.unwrap_or_default();
             let mut older: Vec<u32> = Vec::new();
-            if let Some(archive) = archive(*it) {
+            if let Some(archive) = archive(*list_key) {
                 older = t.get(archive).await?.unwrap_or_default();
             }
-            read.insert(*it, [&older[..], &newer].concat());
+            read.insert(*list_key, [&older[..], &newer].concat());
             newer.push(self.number);
-            match archive(*it).filter(|_| self.deletes) {
-                _ if !self.appends.contains(it) => {}
-                Some(archive) => t.delete(key(*it)).and_then(|()| t.put(archive, [older, newer].concat()))?,
-                None => t.put(key(*it), newer)?,
+            match archive(*list_key).filter(|_| self.deletes) {
+                _ if !self.appends.contains(list_key) => {}
+                Some(archive) => {
+                    t.delete(key(*list_key)).and_then(|()| t.put(archive, [older, newer].concat()))?;
+                }
+                None => t.put(key(*list_key), newer)?,
             }
         }
         let is_odd = read.values().map(Vec::len).sum::<usize>() % 2 == 1;
@@ -97,7 +99,9 @@ impl Plan {
 
 pub(super) fn lists(view: &View, keys: impl IntoIterator<Item = Key>) -> Lists {
     let part = |name| view.get::<Vec<u32>>(name).unwrap().unwrap_or_default();
-    keys.into_iter().map(|it| (it, stored(&[it]).into_iter().flat_map(part).collect())).collect()
+    keys.into_iter()
+        .map(|list_key| (list_key, stored(&[list_key]).into_iter().flat_map(part).collect()))
+        .collect()
 }
 
 pub(super) struct Client {
@@ -135,43 +139,43 @@ impl Client {
     async fn act(&mut self) {
         match self.random.below(10) {
             0..=4 => self.transact().await,
-            5 => self.ask_again().await,
+            5 => self.retry_or_look_up().await,
             6..=7 => self.read(None).await,
             _ => {
-                let place = self.random.below(40) as usize;
-                let earlier = self.shared_state().moments.iter().rev().nth(place).copied();
-                self.read(earlier.filter(|_| place < 25).or(Some(self.table.now()))).await;
+                let age = self.random.below(40) as usize;
+                let earlier = self.shared_state().moments.iter().rev().nth(age).copied();
+                self.read(earlier.filter(|_| age < 25).or(Some(self.table.now()))).await;
             }
         }
     }
 
-    fn some_keys(&mut self, most: u64) -> Vec<Key> {
-        let keys = (0..self.random.between(1, most)).map(|_| self.random.below(KEYS.into()) as Key);
+    fn some_keys(&mut self, count_max: u64) -> Vec<Key> {
+        let keys = (0..self.random.between(1, count_max)).map(|_| self.random.below(KEYS.into()) as Key);
         let mut keys: Vec<Key> = keys.collect::<BTreeSet<_>>().into_iter().collect();
         let first = self.random.below(keys.len() as u64);
         keys.rotate_left(first as usize);
         keys
     }
 
-    fn begin(&self, began: Option<u64>, appends: Vec<Key>) -> u32 {
+    fn record_start(&self, began: Option<u64>, appends: Vec<Key>) -> u32 {
         let history = &mut self.shared_state().history.0;
         history.push(Operation { began, appends, ..Operation::default() });
         history.len() as u32 - 1
     }
 
-    fn answer(&self, number: u32, read: Lists, moment: Option<HybridTime>) {
-        let answer = Answer { ended: self.process.stamp(), read, moment };
-        self.shared_state().history.0[number as usize].answers.push(answer);
+    fn record_response(&self, number: u32, read: Lists, moment: Option<HybridTime>) {
+        let response = Response { ended: self.process.stamp(), read, moment };
+        self.shared_state().history.0[number as usize].responses.push(response);
     }
 
-    fn deny(&self, number: u32) {
+    fn record_denial(&self, number: u32) {
         self.shared_state().history.0[number as usize].is_denied = true;
     }
 
     async fn transact(&mut self) {
         let mut appends = self.some_keys(4);
         let reads = appends.split_off(self.random.between(1, appends.len() as u64) as usize);
-        let number = self.begin(Some(self.process.stamp()), appends.clone());
+        let number = self.record_start(Some(self.process.stamp()), appends.clone());
         let plan = Plan {
             number,
             reads,
@@ -187,33 +191,33 @@ impl Client {
     async fn attempt(&self, plan: Plan, name: Option<TransactionName>) {
         let began = self.process.stamp();
         match plan.clone().run(self.table.clone(), name.clone()).await {
-            Ok(read) => self.answer(plan.number, read, Some(self.table.now())),
+            Ok(read) => self.record_response(plan.number, read, Some(self.table.now())),
             Err(Failure::Refusal(read)) => {
-                self.deny(plan.number);
-                self.answer(self.begin(Some(began), Vec::new()), read, None);
+                self.record_denial(plan.number);
+                self.record_response(self.record_start(Some(began), Vec::new()), read, None);
             }
             Err(Failure::Table(Error::OutcomeUnknown { name })) => {
                 self.shared_state().names.push((name, plan));
             }
-            Err(Failure::Table(Error::Withdrawn { .. })) => self.deny(plan.number),
+            Err(Failure::Table(Error::Withdrawn { .. })) => self.record_denial(plan.number),
             Err(Failure::Table(error @ (Error::Refused { .. } | Error::Encoding { .. }))) => {
                 panic!("{error}")
             }
-            Err(Failure::Table(_)) if name.is_none() => self.deny(plan.number),
+            Err(Failure::Table(_)) if name.is_none() => self.record_denial(plan.number),
             Err(Failure::Table(_)) => {}
         }
     }
 
     /// Retries or looks up a recent transaction, which may be acknowledged, lost, or still running on another host.
-    async fn ask_again(&mut self) {
-        let place = self.random.below(3) as usize;
-        let Some((name, plan)) = self.shared_state().names.iter().rev().nth(place).cloned() else { return };
+    async fn retry_or_look_up(&mut self) {
+        let age = self.random.below(3) as usize;
+        let Some((name, plan)) = self.shared_state().names.iter().rev().nth(age).cloned() else { return };
         if !self.random.one_in(3) {
             return self.attempt(plan, Some(name)).await;
         }
         match self.table.outcome(&name).await {
-            Ok(Some(read)) => self.answer(plan.number, read, Some(self.table.now())),
-            Ok(None) => self.deny(plan.number),
+            Ok(Some(read)) => self.record_response(plan.number, read, Some(self.table.now())),
+            Ok(None) => self.record_denial(plan.number),
             Err(_) => {}
         }
     }
@@ -221,13 +225,13 @@ impl Client {
     async fn read(&mut self, moment: Option<HybridTime>) {
         let keys = if self.random.one_in(2) { self.some_keys(3) } else { (0..KEYS).collect() };
         let names = stored(&keys);
-        let number = self.begin(moment.is_none().then(|| self.process.stamp()), Vec::new());
+        let number = self.record_start(moment.is_none().then(|| self.process.stamp()), Vec::new());
         let view = match moment {
             Some(moment) => self.table.read_at(moment, names).await,
             None => self.table.read(names).await,
         };
         if let Ok(view) = view {
-            self.answer(number, lists(&view, keys), Some(view.moment()));
+            self.record_response(number, lists(&view, keys), Some(view.moment()));
             self.shared_state().moments.push(view.moment());
         }
     }

@@ -7,7 +7,7 @@ use testkit::hosts::WALL_START;
 
 use super::clients::{Failure, Plan, key, lists};
 use super::history::Lists;
-use super::scripted::{SECOND, SPREAD, YEAR_MS, all, append, world};
+use super::scripted::{PARTITION_KEYS, SECOND, YEAR_MS, append, same_lists, world};
 use super::world::{BOUND, Backend, HOSTS, Scenario, World};
 use crate::{Error, HybridTime, TransactionName};
 
@@ -46,19 +46,22 @@ pub(super) fn all_clocks_stepped_forward_transactions_continue() {
     const STEP_MS: i64 = 15_000;
     let mut world = world(Backend::Raft);
     (1..=HOSTS).for_each(|host| world.sim.set_wall(host, STEP_MS, None));
-    all_hosts_work(&mut world, &SPREAD);
+    all_hosts_work(&mut world, &PARTITION_KEYS);
 
     // After the restart, host 4 has no record of the step.
     world.sim.kill(4);
     world.sim.start(4);
     world.sim.run_for(3 * SECOND);
     assert!(ahead_ms(&world, 4) >= STEP_MS);
-    append(&mut world, 4, 5, &SPREAD).unwrap();
-    all_hosts_work(&mut world, &SPREAD);
+    append(&mut world, 4, 5, &PARTITION_KEYS).unwrap();
+    all_hosts_work(&mut world, &PARTITION_KEYS);
 
     world.sim.run_for(60 * SECOND);
-    assert!((1..=HOSTS).all(|host| ahead_ms(&world, host) >= STEP_MS), "all are back at their wall clocks");
-    all_hosts_work(&mut world, &SPREAD);
+    assert!(
+        (1..=HOSTS).all(|host| ahead_ms(&world, host) >= STEP_MS),
+        "all hosts use their wall clocks again"
+    );
+    all_hosts_work(&mut world, &PARTITION_KEYS);
 }
 
 #[test]
@@ -68,7 +71,7 @@ pub(super) fn lagging_log_time_accepts_time_of_other_partition() {
     world.model.set_log_ahead(&key(0), HOUR_MS.cast_unsigned());
     world.sim.run_for(SECOND);
     assert!((1..=HOSTS).all(|host| ahead_ms(&world, host) > HOUR_MS - 1000));
-    all_hosts_work(&mut world, &SPREAD[1..]);
+    all_hosts_work(&mut world, &PARTITION_KEYS[1..]);
 }
 
 #[test]
@@ -76,9 +79,9 @@ pub(super) fn all_clocks_stepped_by_a_week_transactions_continue() {
     for (mut world, bound) in
         [(world(Backend::Raft), None), (with_clock_bound_wait(Backend::MultiPaxos), Some(BOUND))]
     {
-        append(&mut world, 1, 9, &SPREAD[..1]).unwrap();
+        append(&mut world, 1, 9, &PARTITION_KEYS[..1]).unwrap();
         (1..=HOSTS).for_each(|host| world.sim.set_wall(host, 7 * 24 * HOUR_MS, bound));
-        all_hosts_work(&mut world, &SPREAD);
+        all_hosts_work(&mut world, &PARTITION_KEYS);
     }
 }
 
@@ -86,15 +89,15 @@ pub(super) fn all_clocks_stepped_by_a_week_transactions_continue() {
 fn single_clock_an_hour_ahead_falls_back_to_log_time() {
     let mut world = world(Backend::Model);
     world.sim.set_wall(1, HOUR_MS, None);
-    all_hosts_work(&mut world, &SPREAD);
+    all_hosts_work(&mut world, &PARTITION_KEYS);
     world.sim.kill(1);
     world.sim.start(1);
     world.sim.run_for(SECOND / 10);
     let name = world.sim.app(1).unwrap().table.name(key(0));
-    let refused = world.on(1, |app| Plan::appending(9, &SPREAD).run(app.table, Some(name)));
+    let refused = world.on(1, |app| Plan::appending(9, &PARTITION_KEYS).run(app.table, Some(name)));
     assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "{refused:?}");
     world.sim.run_for(SECOND);
-    all_hosts_work(&mut world, &SPREAD);
+    all_hosts_work(&mut world, &PARTITION_KEYS);
     assert!((1..=HOSTS).all(|host| ahead_ms(&world, host).abs() < 1000));
 }
 
@@ -102,7 +105,7 @@ fn single_clock_an_hour_ahead_falls_back_to_log_time() {
 /// the partition of key 4. Returns a host that was never ahead.
 fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
-    let hosts = |of| map.placement(map.group_of(&key(of)).unwrap()).unwrap().hosts().to_vec();
+    let hosts = |list_key| map.placement(map.group_of(&key(list_key)).unwrap()).unwrap().hosts().to_vec();
     let (first, other) = (hosts(0), hosts(4));
     let outsider = *first.iter().find(|host| !other.contains(host)).unwrap();
     let wrong = [outsider, *first.iter().find(|host| **host != outsider).unwrap()].map(|host| host.0);
@@ -129,13 +132,16 @@ pub(super) fn majority_clock_jump_in_one_partition_blocks_no_host() {
     append(&mut world, host, 3, &[4]).unwrap();
     let view = world.on(host, async move |app| app.table.read_at(between, [key(0), key(4)]).await);
     assert_eq!(lists(&view.unwrap(), [0, 4]), [(0, vec![2]), (4, vec![1])].into());
-    all_hosts_work(&mut world, &SPREAD);
+    all_hosts_work(&mut world, &PARTITION_KEYS);
 
     world.sim.set_wall(host, 2 * YEAR_MS, None);
-    let refused = append(&mut world, host, 9, &SPREAD);
-    assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "a lone clock: {refused:?}");
+    let refused = append(&mut world, host, 9, &PARTITION_KEYS);
+    assert!(
+        matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))),
+        "a single clock that is ahead is rejected: {refused:?}"
+    );
     world.sim.set_wall(host, 0, None);
-    all_hosts_work(&mut world, &SPREAD);
+    all_hosts_work(&mut world, &PARTITION_KEYS);
     assert!(ahead_ms(&world, host) < YEAR_MS + HOUR_MS);
 }
 
@@ -150,22 +156,23 @@ pub(super) fn clock_bound_wait_future_partition_delays_no_other() {
         append(&mut world, host, host as u32, &[4]).unwrap();
         assert!(ahead_ms(&world, host) < 1000);
     }
-    assert_eq!(world.read(1, [4]), Ok(all(&[4], &[1, 2, 3, 4])));
+    assert_eq!(world.read(1, [4]), Ok(same_lists(&[4], &[1, 2, 3, 4])));
 }
 
 #[test]
 pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
     let mut world = with_clock_bound_wait(Backend::Raft);
     let moment = moment_in(&world, 3 * SECOND);
-    let reader = world.sim.spawn(1, async move |app, _| app.table.read_at(moment, SPREAD.map(key)).await);
+    let reader =
+        world.sim.spawn(1, async move |app, _| app.table.read_at(moment, PARTITION_KEYS.map(key)).await);
     world.sim.run_for(SECOND / 2);
     for host in 1..=2 {
         let began = world.sim.now();
-        append(&mut world, host, host as u32, &SPREAD).unwrap();
+        append(&mut world, host, host as u32, &PARTITION_KEYS).unwrap();
         assert!(world.sim.now() < began + SECOND / 2 && !reader.is_over());
     }
     assert!(world.sim.run_until(3 * SECOND, |_| reader.is_over()));
-    assert_eq!(lists(&reader.take().unwrap().unwrap(), SPREAD), all(&SPREAD, &[1, 2]));
+    assert_eq!(lists(&reader.take().unwrap().unwrap(), PARTITION_KEYS), same_lists(&PARTITION_KEYS, &[1, 2]));
 
     let beyond_the_deadline = moment_in(&world, 6 * SECOND);
     let refused = world.on(1, async move |app| app.table.read_at(beyond_the_deadline, [key(0)]).await);
@@ -175,8 +182,11 @@ pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
 #[test]
 pub(super) fn clock_bound_wait_future_name_delays_only_its_caller() {
     let mut world = with_clock_bound_wait(Backend::Model);
-    let name =
-        TransactionName { born: moment_in(&world, 3 * SECOND), nonce: 1, primary: key(0).to_vec().into() };
+    let name = TransactionName {
+        created_at: moment_in(&world, 3 * SECOND),
+        nonce: 1,
+        primary: key(0).to_vec().into(),
+    };
     let asked = name.clone();
     world.sim.spawn(1, async move |app, _| app.table.outcome::<Lists>(&asked).await);
     world.sim.spawn(2, move |app, _| Plan::appending(9, &[0]).run(app.table, Some(name)));

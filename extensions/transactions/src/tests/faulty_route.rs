@@ -84,7 +84,7 @@ pub(super) struct FaultyRoute {
 }
 
 impl FaultyRoute {
-    fn draw(&self, command: &Command) -> Option<CommandFault> {
+    fn choose_fault(&self, command: &Command) -> Option<CommandFault> {
         let (mut command_faults, mut random) =
             (self.command_faults.lock().unwrap(), self.random.lock().unwrap());
         command_faults.sent += 1;
@@ -108,23 +108,24 @@ impl FaultyRoute {
     }
 
     async fn crash(&self) {
-        self.process.exit("it dies amid a transaction");
+        self.process.exit("the process crashes during a transaction");
         pending::<()>().await;
     }
 
     /// Delivers the delayed commands at random times, unless a script is set.
     pub(super) async fn deliver_late(self, gap_max: Duration) {
         loop {
-            let (gap, place) = {
+            let (gap, position) = {
                 let mut random = self.random.lock().unwrap();
                 (random.below(gap_max.as_micros() as u64), random.next() as usize)
             };
             self.process.sleep(Duration::from_micros(gap)).await;
             let command = {
                 let mut command_faults = self.command_faults.lock().unwrap();
-                let place =
-                    place.checked_rem(command_faults.late.len()).filter(|_| command_faults.script.is_none());
-                place.map(|place| command_faults.late.swap_remove(place))
+                let position = position
+                    .checked_rem(command_faults.late.len())
+                    .filter(|_| command_faults.script.is_none());
+                position.map(|position| command_faults.late.swap_remove(position))
             };
             if let Some(command) = command {
                 let route = self.route.clone();
@@ -144,17 +145,17 @@ impl Route for FaultyRoute {
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
-        let Some(fault) = self.draw(&command) else { return self.route.propose(command) };
+        let Some(fault) = self.choose_fault(&command) else { return self.route.propose(command) };
         async move {
-            let keep = |command| self.command_faults.lock().unwrap().late.push(command);
+            let delay = |command| self.command_faults.lock().unwrap().late.push(command);
             match fault {
-                CommandFault::Delay => keep(command),
+                CommandFault::Delay => delay(command),
                 CommandFault::Repeat => {
                     let reply = self.route.propose(command.clone()).await;
                     // Partitions guarantee that a rejected command is never applied later.
                     // A name from the future gets no record, and relies on that.
                     if reply.as_ref().is_ok_and(|reply| !matches!(reply, Reply::ClockAhead(_))) {
-                        keep(command);
+                        delay(command);
                     }
                     return reply;
                 }

@@ -40,13 +40,13 @@ pub(super) struct Operation {
     pub(super) began: Option<u64>,
     pub(super) appends: Vec<Key>,
     /// The successful responses, one for each call.
-    pub(super) answers: Vec<Answer>,
+    pub(super) responses: Vec<Response>,
     /// True if a client got a response that the operation did not and will not take effect.
     pub(super) is_denied: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) ended: u64,
     pub(super) read: Lists,
     /// The timestamp of a view, or the host's clock after a commit; `None` for a transaction that only read.
@@ -68,24 +68,24 @@ impl History {
     /// Checks the history. `last` holds all keys, read after all operations ended.
     pub(super) fn check(&self, last: &Lists, in_real_time: bool) -> Result<(), Violation> {
         self.check_outcomes(last)?;
-        let mut after = self.dependencies(last)?;
-        require_order(&after, Property::Serializable)?;
+        let mut successors = self.dependencies(last)?;
+        require_order(&successors, Property::Serializable)?;
         self.check_views(last)?;
         if in_real_time {
-            self.add_real_time(&mut after);
-            require_order(&after, Property::RealTime)?;
+            self.add_real_time(&mut successors);
+            require_order(&successors, Property::RealTime)?;
         }
         Ok(())
     }
 
     pub(super) fn commits(&self) -> usize {
-        self.answered().filter(|(_, operation, _)| !operation.appends.is_empty()).count()
+        self.responded().filter(|(_, operation, _)| !operation.appends.is_empty()).count()
     }
 
-    fn answered(&self) -> impl Iterator<Item = (u32, &Operation, &Answer)> {
+    fn responded(&self) -> impl Iterator<Item = (u32, &Operation, &Response)> {
         (0..)
             .zip(&self.0)
-            .filter_map(|(number, operation)| Some((number, operation, operation.answers.first()?)))
+            .filter_map(|(number, operation)| Some((number, operation, operation.responses.first()?)))
     }
 
     fn check_outcomes(&self, last: &Lists) -> Result<(), Violation> {
@@ -95,13 +95,13 @@ impl History {
             let message = || format!("{number} is found {counts:?} times: {operation:?}");
             require(counts.iter().all(|count| *count <= 1), Property::Once, message)?;
             require(
-                operation.answers.windows(2).all(|two| two[0].read == two[1].read),
+                operation.responses.windows(2).all(|two| two[0].read == two[1].read),
                 Property::Once,
                 message,
             )?;
             let (is_everywhere, is_nowhere) = (!counts.contains(&0), !counts.contains(&1));
             require(
-                is_everywhere || (is_nowhere && operation.answers.is_empty()),
+                is_everywhere || (is_nowhere && operation.responses.is_empty()),
                 Property::Atomic,
                 message,
             )?;
@@ -112,13 +112,13 @@ impl History {
 
     /// Returns the dependency graph: for each operation, the operations that read or overwrote its writes, or overwrote its reads.
     fn dependencies(&self, last: &Lists) -> Result<Vec<Vec<usize>>, Violation> {
-        let mut after = vec![Vec::new(); self.0.len()];
+        let mut successors = vec![Vec::new(); self.0.len()];
         let mut order = |first: u32, second: u32| {
-            after[first as usize].extend((first != second).then_some(second as usize));
+            successors[first as usize].extend((first != second).then_some(second as usize));
         };
         last.values().flat_map(|list| list.windows(2)).for_each(|two| order(two[0], two[1]));
-        for (number, _, answer) in self.answered() {
-            for (key, list) in &answer.read {
+        for (number, _, response) in self.responded() {
+            for (key, list) in &response.read {
                 let message = || format!("{number} read {list:?} in {key}, which became {:?}", last[key]);
                 require(
                     last[key].starts_with(list) && !list.contains(&number),
@@ -129,18 +129,19 @@ impl History {
                 last[key].get(list.len()).into_iter().for_each(|next| order(number, *next));
             }
         }
-        Ok(after)
+        Ok(successors)
     }
 
     fn check_views(&self, last: &Lists) -> Result<(), Violation> {
-        let answers: Vec<_> = self.0.iter().map(|operation| operation.answers.first()).collect();
+        let responses: Vec<_> = self.0.iter().map(|operation| operation.responses.first()).collect();
         let mut lengths: Vec<(Key, HybridTime, usize)> = Vec::new();
-        for (number, reader, view) in self.answered().filter(|(_, operation, _)| operation.appends.is_empty())
+        for (number, reader, view) in
+            self.responded().filter(|(_, operation, _)| operation.appends.is_empty())
         {
             for (key, list) in &view.read {
                 lengths.extend(view.moment.map(|moment| (*key, moment, list.len())));
                 for missed in &last[key][list.len()..] {
-                    let Some(commit) = answers[*missed as usize] else { continue };
+                    let Some(commit) = responses[*missed as usize] else { continue };
                     let message = || format!("{number} misses {missed} in {key}: {reader:?}, {commit:?}");
                     require(reader.began.is_none_or(|began| began < commit.ended), Property::Fresh, message)?;
                     require(view.moment < commit.moment, Property::Moments, message)?;
@@ -156,76 +157,99 @@ impl History {
 
     /// Adds real-time edges through a chain of nodes, one for each response. An operation precedes its own response, and follows the last
     /// response before its start.
-    fn add_real_time(&self, after: &mut Vec<Vec<usize>>) {
-        let timed = self.answered().filter(|(_, operation, _)| operation.began.is_some());
-        let mut ends: Vec<(u64, u32)> = timed.map(|(number, _, answer)| (answer.ended, number)).collect();
+    fn add_real_time(&self, successors: &mut Vec<Vec<usize>>) {
+        let timed = self.responded().filter(|(_, operation, _)| operation.began.is_some());
+        let mut ends: Vec<(u64, u32)> = timed.map(|(number, _, response)| (response.ended, number)).collect();
         ends.sort_unstable();
-        let first = after.len();
-        for (place, (_, number)) in ends.iter().enumerate() {
-            after[*number as usize].push(first + place);
-            after.push(vec![first + place + 1]);
+        let first = successors.len();
+        for (position, (_, number)) in ends.iter().enumerate() {
+            successors[*number as usize].push(first + position);
+            successors.push(vec![first + position + 1]);
         }
-        after.push(Vec::new());
+        successors.push(Vec::new());
         for (number, began) in self.0.iter().enumerate().filter_map(|(number, it)| Some((number, it.began?)))
         {
-            if let Some(place) = ends.partition_point(|(ended, _)| *ended < began).checked_sub(1) {
-                after[first + place].push(number);
+            if let Some(position) = ends.partition_point(|(ended, _)| *ended < began).checked_sub(1) {
+                successors[first + position].push(number);
             }
         }
     }
 }
 
 /// Checks by topological sort that the graph has no cycle.
-fn require_order(after: &[Vec<usize>], property: Property) -> Result<(), Violation> {
-    let mut before = vec![0_usize; after.len()];
-    after.iter().flatten().for_each(|later| before[*later] += 1);
-    let mut free: Vec<usize> = (0..after.len()).filter(|node| before[*node] == 0).collect();
+fn require_order(successors: &[Vec<usize>], property: Property) -> Result<(), Violation> {
+    let mut before = vec![0_usize; successors.len()];
+    successors.iter().flatten().for_each(|later| before[*later] += 1);
+    let mut free: Vec<usize> = (0..successors.len()).filter(|node| before[*node] == 0).collect();
     while let Some(node) = free.pop() {
-        for later in &after[node] {
+        for later in &successors[node] {
             before[*later] -= 1;
             free.extend((before[*later] == 0).then_some(*later));
         }
     }
-    let stuck: Vec<usize> = (0..after.len()).filter(|node| before[*node] > 0).take(12).collect();
+    let stuck: Vec<usize> = (0..successors.len()).filter(|node| before[*node] > 0).take(12).collect();
     require(stuck.is_empty(), property, || format!("there is a cycle at or before the operations {stuck:?}"))
 }
 
 /// Returns an operation that ran from `began` to `ended`, read the given lists of keys 0 and 1, and appended to `appends`.
-fn done(began: u64, ended: u64, read: [Option<&[u32]>; 2], appends: &[Key]) -> Operation {
+fn completed_operation(began: u64, ended: u64, read: [Option<&[u32]>; 2], appends: &[Key]) -> Operation {
     let read = (0..).zip(read).filter_map(|(key, list)| Some((key, list?.to_vec()))).collect();
     let moment = (!appends.is_empty()).then_some(HybridTime::MAX);
-    let answers = vec![Answer { ended, read, moment }];
-    Operation { began: Some(began), appends: appends.to_vec(), answers, is_denied: false }
+    let responses = vec![Response { ended, read, moment }];
+    Operation { began: Some(began), appends: appends.to_vec(), responses, is_denied: false }
 }
 
 #[test]
 fn checker_each_anomaly_violates_its_property() {
-    let broken = |operations: &[Operation], last: [&[u32]; 2]| {
+    let violated_property = |operations: &[Operation], last: [&[u32]; 2]| {
         let last = (0..).zip(last.map(<[u32]>::to_vec)).collect();
         History(operations.to_vec()).check(&last, true).err().map(|Violation(property, _)| property)
     };
     let (empty, none) = (Some(&[][..]), [None, None]);
-    let both = done(1, 2, none, &[0, 1]);
-    assert_eq!(broken(&[both.clone(), done(3, 4, [Some(&[0]), Some(&[0])], &[])], [&[0], &[0]]), None);
-    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[0, 0], &[]]), Some(Property::Once));
-    assert_eq!(broken(&[done(1, 2, none, &[0])], [&[], &[]]), Some(Property::Atomic));
+    let both = completed_operation(1, 2, none, &[0, 1]);
     assert_eq!(
-        broken(&[Operation { answers: Vec::new(), ..both.clone() }], [&[0], &[]]),
+        violated_property(
+            &[both.clone(), completed_operation(3, 4, [Some(&[0]), Some(&[0])], &[])],
+            [&[0], &[0]]
+        ),
+        None
+    );
+    assert_eq!(
+        violated_property(&[completed_operation(1, 2, none, &[0])], [&[0, 0], &[]]),
+        Some(Property::Once)
+    );
+    assert_eq!(
+        violated_property(&[completed_operation(1, 2, none, &[0])], [&[], &[]]),
         Some(Property::Atomic)
     );
-    let denied = Operation { answers: Vec::new(), is_denied: true, ..both.clone() };
-    assert_eq!(broken(&[denied], [&[0], &[0]]), Some(Property::Atomic));
-    let write_skew = [done(1, 3, [empty, empty], &[0]), done(2, 4, [empty, empty], &[1])];
-    assert_eq!(broken(&write_skew, [&[0], &[1]]), Some(Property::Serializable));
-    let torn = done(0, 4, [Some(&[0]), empty], &[]);
-    assert_eq!(broken(&[both.clone(), torn], [&[0], &[0]]), Some(Property::Serializable));
-    assert_eq!(broken(&[both.clone(), done(3, 4, [empty, empty], &[])], [&[0], &[0]]), Some(Property::Fresh));
+    assert_eq!(
+        violated_property(&[Operation { responses: Vec::new(), ..both.clone() }], [&[0], &[]]),
+        Some(Property::Atomic)
+    );
+    let denied = Operation { responses: Vec::new(), is_denied: true, ..both.clone() };
+    assert_eq!(violated_property(&[denied], [&[0], &[0]]), Some(Property::Atomic));
+    let write_skew =
+        [completed_operation(1, 3, [empty, empty], &[0]), completed_operation(2, 4, [empty, empty], &[1])];
+    assert_eq!(violated_property(&write_skew, [&[0], &[1]]), Some(Property::Serializable));
+    let torn = completed_operation(0, 4, [Some(&[0]), empty], &[]);
+    assert_eq!(violated_property(&[both.clone(), torn], [&[0], &[0]]), Some(Property::Serializable));
+    assert_eq!(
+        violated_property(&[both.clone(), completed_operation(3, 4, [empty, empty], &[])], [&[0], &[0]]),
+        Some(Property::Fresh)
+    );
     let at_zero = |list| {
-        let mut view = done(0, 4, [list, None], &[]);
-        view.answers[0].moment = Some(HybridTime::ZERO);
+        let mut view = completed_operation(0, 4, [list, None], &[]);
+        view.responses[0].moment = Some(HybridTime::ZERO);
         view
     };
-    assert_eq!(broken(&[both, at_zero(empty), at_zero(Some(&[0]))], [&[0], &[0]]), Some(Property::Moments));
-    let reversed = [done(1, 2, none, &[0]), done(3, 4, none, &[1]), done(0, 5, [empty, Some(&[1])], &[])];
-    assert_eq!(broken(&reversed, [&[0], &[1]]), Some(Property::RealTime));
+    assert_eq!(
+        violated_property(&[both, at_zero(empty), at_zero(Some(&[0]))], [&[0], &[0]]),
+        Some(Property::Moments)
+    );
+    let reversed = [
+        completed_operation(1, 2, none, &[0]),
+        completed_operation(3, 4, none, &[1]),
+        completed_operation(0, 5, [empty, Some(&[1])], &[]),
+    ];
+    assert_eq!(violated_property(&reversed, [&[0], &[1]]), Some(Property::RealTime));
 }

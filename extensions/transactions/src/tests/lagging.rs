@@ -5,7 +5,7 @@ use testkit::hosts::{ReplicaFault, Simulation};
 
 use super::clients::key;
 use super::faulty_route::CommandFault;
-use super::scripted::{SECOND, all, append, is_finish, once, world};
+use super::scripted::{SECOND, append, inject_once, is_finish, same_lists, world};
 use super::world::{App, Backend};
 
 #[test]
@@ -29,7 +29,7 @@ pub(super) fn transaction_across_split_with_stalled_map_commits() {
     world.sim.run_for(2 * SECOND);
     append(&mut world, 1, 1, &[0, 2]).unwrap();
     append(&mut world, 2, 2, &[4, 2, 0]).unwrap();
-    assert_eq!(world.read(3, [0, 2]), Ok(all(&[0, 2], &[1, 2])));
+    assert_eq!(world.read(3, [0, 2]), Ok(same_lists(&[0, 2], &[1, 2])));
     assert!(map_of(&world.sim, 1).partition_of(&key(2)).unwrap().split.is_some());
 }
 
@@ -42,11 +42,11 @@ pub(super) fn stale_lock_on_lagging_replica_blocks_no_transaction() {
     let hosts = map.placement(group).unwrap().hosts();
     let leader = *hosts.iter().find(|host| leads(world.sim.app(**host).unwrap())).unwrap();
     let follower = *hosts.iter().find(|host| **host != leader).unwrap();
-    once(&world, CommandFault::Delay, is_finish);
+    inject_once(&world, CommandFault::Delay, is_finish);
     append(&mut world, 1, 1, &[0, 4]).unwrap();
     world.sim.run_for(SECOND / 4);
     world.sim.sever(leader, follower);
     // The sweepers finish the commit, and its record in the primary expires.
     world.sim.run_for(15 * SECOND);
-    assert_eq!(append(&mut world, follower.0, 2, &[4]), Ok(all(&[4], &[1])));
+    assert_eq!(append(&mut world, follower.0, 2, &[4]), Ok(same_lists(&[4], &[1])));
 }

@@ -36,10 +36,10 @@ fn run_checked(scenario: Scenario) -> Report {
     simulate(scenario).unwrap_or_else(|violation| panic!("seed {}: {violation:?}", scenario.seed))
 }
 
-fn assert_busy(reports: &[Report]) {
+fn assert_enough_commits(reports: &[Report]) {
     let (commits, runs) = (reports.iter().map(|report| report.commits).sum::<usize>(), reports.len());
     println!("{commits} commits in {runs} runs");
-    assert!(commits >= 10 * runs, "{commits} commits in {runs} runs prove little");
+    assert!(commits >= 10 * runs, "{commits} commits in {runs} runs are too few");
 }
 
 fn check_properties(backend: Backend, seeds: Range<u64>) {
@@ -50,7 +50,7 @@ fn check_properties(backend: Backend, seeds: Range<u64>) {
         reports.push(report);
         fault_kinds
     });
-    assert_busy(&reports);
+    assert_enough_commits(&reports);
     let has_killed_a_primary = reports.iter().any(|report| report.primaries_killed > 0);
     assert!(
         reports.len() == 1 || has_killed_a_primary,
@@ -60,7 +60,7 @@ fn check_properties(backend: Backend, seeds: Range<u64>) {
 
 fn check_properties_on_model(seeds: Range<u64>) {
     let reports: Vec<Report> = seeds.map(|seed| run_checked(scenario(Backend::Model, seed))).collect();
-    assert_busy(&reports);
+    assert_enough_commits(&reports);
     let injected: BTreeSet<_> = reports.iter().flat_map(|report| &report.command_faults).collect();
     for pair in Phase::ALL.into_iter().flat_map(|phase| CommandFault::ALL.map(|fault| (phase, fault))) {
         assert!(reports.len() == 1 || injected.contains(&pair), "{pair:?} has not occurred");
@@ -98,7 +98,7 @@ fn split_halves_in_one_tablet_keep_properties() {
         world.run_with_faults(30);
         let commits =
             world.finish_and_check().unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
-        assert!(commits >= 10, "{commits} commits prove little");
+        assert!(commits >= 10, "{commits} commits are too few");
     }
 }
 
@@ -110,7 +110,7 @@ fn clocks_beyond_bound_keep_properties_except_real_time() {
         ..Scenario::new(Backend::Model, seed)
     };
     let reports: Vec<Report> = more_seeds(2).map(exceeding).map(run_checked).collect();
-    assert_busy(&reports);
+    assert_enough_commits(&reports);
     assert!(reports.iter().all(|report| report.bound_violations > 0), "no clock has left its bound");
 }
 

@@ -32,7 +32,7 @@ struct Group {
     /// Lead of the group's log time over the true time.
     ahead_ms: u64,
     /// The key at which routers already treat the group as split.
-    cut: Option<Bytes>,
+    announced_split: Option<Bytes>,
 }
 
 /// The groups, by the first key of each.
@@ -49,7 +49,7 @@ impl Model {
         if *start != *at {
             let lower = groups.get_mut(&start).unwrap();
             let (tablet, earlier) = (lower.tablet.split_off(at), lower.earlier.clone());
-            let upper = Group { tablet, earlier, cut: None, ..*lower };
+            let upper = Group { tablet, earlier, announced_split: None, ..*lower };
             groups.insert(Bytes::copy_from_slice(at), upper);
         }
     }
@@ -57,7 +57,7 @@ impl Model {
     /// Announces a split to the routers without ever performing it.
     pub(super) fn begin_split(&self, at: &[u8]) {
         let start = self.start_of(at);
-        self.0.lock().unwrap().get_mut(&start).unwrap().cut = Some(Bytes::copy_from_slice(at));
+        self.0.lock().unwrap().get_mut(&start).unwrap().announced_split = Some(Bytes::copy_from_slice(at));
     }
 
     /// Makes the group of `key` leaderless until `until`.
@@ -103,9 +103,9 @@ impl ModelRoute {
         self.random.lock().unwrap().below(end)
     }
 
-    async fn travel(&self) {
-        let most = if self.below(10) == 0 { 20_000 } else { 2_000 };
-        self.process.sleep(Duration::from_micros(self.below(most))).await;
+    async fn simulate_latency(&self) {
+        let delay_max_us = if self.below(10) == 0 { 20_000 } else { 2_000 };
+        self.process.sleep(Duration::from_micros(self.below(delay_max_us))).await;
     }
 
     fn with_group<T>(
@@ -131,9 +131,10 @@ impl ModelRoute {
 impl Route for ModelRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         let start = self.model.start_of(key);
-        let (map, cut) = (self.map.lock().unwrap(), self.model.0.lock().unwrap()[&start].cut.clone());
+        let (map, announced_split) =
+            (self.map.lock().unwrap(), self.model.0.lock().unwrap()[&start].announced_split.clone());
         map.iter()
-            .chain(&cut)
+            .chain(&announced_split)
             .filter(|start| ***start <= *key)
             .max()
             .map(|start| GroupId(start.first().copied().unwrap_or(0).into()))
@@ -145,7 +146,7 @@ impl Route for ModelRoute {
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
-            self.travel().await;
+            self.simulate_latency().await;
             let (keys, now) = (command.keys().cloned().collect::<Vec<_>>(), self.process.now());
             if self.with_group(&keys, false, |group| group.is_silent) == Ok(true) {
                 return pending().await;
@@ -157,7 +158,7 @@ impl Route for ModelRoute {
                 let time = LogTime(time_ms + group.ahead_ms);
                 group.tablet.apply(ApplyContext { index: Index(1), offset: 0, time }, command)
             });
-            self.travel().await;
+            self.simulate_latency().await;
             reply
         }
         .boxed()
@@ -167,7 +168,7 @@ impl Route for ModelRoute {
         async move {
             let is_linearizable = freshness == Freshness::Linearizable;
             if is_linearizable || self.below(4) == 0 {
-                self.travel().await;
+                self.simulate_latency().await;
             }
             let lag = if is_linearizable { LAG_MAX } else { self.below(3 * LAG_MAX as u64) as usize };
             self.with_group(query.keys(), is_linearizable, |group| {

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A key of each partition. The first key is the primary.
-pub(super) const SPREAD: [u8; 3] = [0, 4, 8];
+pub(super) const PARTITION_KEYS: [u8; 3] = [0, 4, 8];
 pub(super) const YEAR_MS: i64 = 365 * 86_400_000;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -33,14 +33,15 @@ pub(super) fn append(world: &mut World, host: u64, number: u32, keys: &[u8]) -> 
     world.on(host, |app| plan.run(app.table, None))
 }
 
-pub(super) fn all(keys: &[u8], list: &[u32]) -> Lists {
+/// Returns lists in which each of `keys` holds `list`.
+pub(super) fn same_lists(keys: &[u8], list: &[u32]) -> Lists {
     keys.iter().map(|key| (*key, list.to_vec())).collect()
 }
 
-/// Injects `fault` into the first command that matches `is_it`.
-pub(super) fn once(world: &World, fault: CommandFault, is_it: fn(&Command) -> bool) {
+/// Injects `fault` into the first command that matches `is_target`.
+pub(super) fn inject_once(world: &World, fault: CommandFault, is_target: fn(&Command) -> bool) {
     let mut fault = Some(fault);
-    world.command_faults().script = Some(Box::new(move |command| fault.take_if(|_| is_it(command))));
+    world.command_faults().script = Some(Box::new(move |command| fault.take_if(|_| is_target(command))));
 }
 
 fn is_prepare(command: &Command) -> bool {
@@ -74,10 +75,17 @@ fn commit_sends_one_command_per_partition_and_idle_table_none() {
     assert!((21..=24).contains(&sent), "{sent}: most resolutions are piggybacked on the next transaction");
 
     world.sim.run_for(10 * SECOND);
-    assert_eq!(SPREAD.map(|key| world.leftovers(1, key)), [(); 3].map(|()| Some(Leftovers::default())));
+    assert_eq!(
+        PARTITION_KEYS.map(|key| world.leftovers(1, key)),
+        [(); 3].map(|()| Some(Leftovers::default()))
+    );
     let sent = world.command_faults().sent;
     world.sim.run_for(10 * SECOND);
-    assert_eq!(world.command_faults().sent, sent, "once the garbage is collected");
+    assert_eq!(
+        world.command_faults().sent,
+        sent,
+        "an idle table sends no command once the garbage is collected"
+    );
 }
 
 fn crash_at_each_step(backend: Backend) {
@@ -90,21 +98,26 @@ fn crash_at_each_step(backend: Backend) {
         // Each host crashes twice, so the primary's leader crashes too.
         let (victim, other) = (u64::from(number) % HOSTS + 1, u64::from(number + 1) % HOSTS + 1);
         let name = world.on(other, |app| async move { app.table.name(key(0)) });
-        let (plan, sent) = (Plan::appending(number, &SPREAD), Some(name.clone()));
-        once(&world, crash, step);
+        let (plan, sent) = (Plan::appending(number, &PARTITION_KEYS), Some(name.clone()));
+        inject_once(&world, crash, step);
         world.sim.spawn(victim, move |app, _| plan.run(app.table, sent));
         assert!(world.sim.run_until(5 * SECOND, |sim| sim.process(victim).is_none()), "{number}");
         world.sim.kill(victim);
 
-        let (before, has_committed) = (all(&SPREAD, &expected), number >= 3);
+        let (before, has_committed) = (same_lists(&PARTITION_KEYS, &expected), number >= 3);
         expected.push(number);
-        let seen = world.read(other, SPREAD).unwrap();
-        assert_eq!(seen, if has_committed { all(&SPREAD, &expected) } else { before.clone() }, "{number}");
-        let again = world.on(other, move |app| Plan::appending(number, &SPREAD).run(app.table, Some(name)));
-        assert_eq!(again, Ok(before), "{number}: the answer is that of the one run that counts");
+        let seen = world.read(other, PARTITION_KEYS).unwrap();
+        assert_eq!(
+            seen,
+            if has_committed { same_lists(&PARTITION_KEYS, &expected) } else { before.clone() },
+            "{number}"
+        );
+        let again =
+            world.on(other, move |app| Plan::appending(number, &PARTITION_KEYS).run(app.table, Some(name)));
+        assert_eq!(again, Ok(before), "{number}: the retry returns the result of the run that committed");
         world.sim.start(victim);
         world.sim.run_for(2 * SECOND);
-        assert_eq!(world.read(victim, SPREAD), Ok(all(&SPREAD, &expected)));
+        assert_eq!(world.read(victim, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &expected)));
     }
 }
 
@@ -119,15 +132,15 @@ fn coordinator_crash_at_any_step_blocks_nothing_and_retry_succeeds() {
 pub(super) fn prepare_and_commit_after_abort_have_no_effect() {
     let mut world = world(Backend::Raft);
     for (number, step) in (0..).zip([is_prepare, is_commit]) {
-        once(&world, CommandFault::Delay, step);
-        append(&mut world, 1, number, &SPREAD).unwrap();
+        inject_once(&world, CommandFault::Delay, step);
+        append(&mut world, 1, number, &PARTITION_KEYS).unwrap();
         world.sim.run_for(SECOND / 10);
         let late = world.command_faults().late.pop().unwrap();
         let reply = world.on(2, |app| async move { app.route.propose(late).await });
         assert_eq!(reply, Ok(Reply::Decided(Verdict::Aborted)));
-        assert!(SPREAD.iter().all(|key| world.leftovers(2, *key).unwrap().locks.is_empty()));
+        assert!(PARTITION_KEYS.iter().all(|key| world.leftovers(2, *key).unwrap().locks.is_empty()));
     }
-    assert_eq!(world.read(3, SPREAD), Ok(all(&SPREAD, &[0, 1])));
+    assert_eq!(world.read(3, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &[0, 1])));
 }
 
 /// Reproduces tidb#33641 and tikv#8589: one secondary gets no `Finish` for longer than `outcome_retention`.
@@ -139,15 +152,15 @@ pub(super) fn acknowledged_commit_is_visible_in_every_partition() {
         command.resolutions.iter().any(is_for_last_partition).then_some(CommandFault::Delay)
     };
     world.command_faults().script = Some(Box::new(script));
-    append(&mut world, 1, 7, &SPREAD).unwrap();
+    append(&mut world, 1, 7, &PARTITION_KEYS).unwrap();
     world.sim.run_for(SECOND / 10);
     (1..=HOSTS).for_each(|host| world.sim.crash(host));
     world.sim.run_for(60 * SECOND);
     (1..=HOSTS).for_each(|host| world.sim.start(host));
     world.sim.run_for(8 * SECOND);
     assert_eq!(world.leftovers(1, 8).unwrap().locks.len(), 1);
-    for (host, key) in (2..).zip(SPREAD) {
-        assert_eq!(world.read(host, [key]), Ok(all(&[key], &[7])));
+    for (host, key) in (2..).zip(PARTITION_KEYS) {
+        assert_eq!(world.read(host, [key]), Ok(same_lists(&[key], &[7])));
     }
 }
 
@@ -158,7 +171,7 @@ pub(super) fn clock_a_year_ahead_fails_only_its_own_transactions() {
     for host in 1..=HOSTS {
         world.sim.set_wall(host, YEAR_MS, None);
         world.sim.run_for(2 * SECOND);
-        for keys in [&SPREAD[..1], &SPREAD] {
+        for keys in [&PARTITION_KEYS[..1], &PARTITION_KEYS] {
             let refused = append(&mut world, host, 99, keys);
             assert!(
                 matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))),
@@ -167,22 +180,22 @@ pub(super) fn clock_a_year_ahead_fails_only_its_own_transactions() {
         }
         let read = world.on(host, |app| async move { app.table.read_at(app.table.now(), [key(0)]).await });
         assert!(matches!(read, Err(Error::ClockAhead(_))), "{read:?}");
-        append(&mut world, host % HOSTS + 1, host as u32, &SPREAD).unwrap();
+        append(&mut world, host % HOSTS + 1, host as u32, &PARTITION_KEYS).unwrap();
 
         world.sim.set_wall(host, 0, None);
-        append(&mut world, host, host as u32, &SPREAD).unwrap();
+        append(&mut world, host, host as u32, &PARTITION_KEYS).unwrap();
         let soon = HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64));
         assert!((1..=HOSTS).all(|host| world.sim.app(host).unwrap().table.now() < soon));
         // Members poll each other's clocks every few seconds. Before the next poll, 2 wrong readings would form a majority.
         world.sim.run_for(20 * SECOND);
     }
-    assert_eq!(world.read(1, SPREAD), Ok(all(&SPREAD, &[1, 1, 2, 2, 3, 3, 4, 4])));
+    assert_eq!(world.read(1, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &[1, 1, 2, 2, 3, 3, 4, 4])));
 }
 
 #[test]
 fn clock_a_year_behind_catches_up() {
     let mut world = world(Backend::Raft);
-    append(&mut world, 2, 1, &SPREAD).unwrap();
+    append(&mut world, 2, 1, &PARTITION_KEYS).unwrap();
     world.sim.run_for(8 * SECOND);
     world.sim.set_wall(1, -YEAR_MS, None);
     // The transaction reads nothing, so the host learns the time only when its name is rejected as expired.
@@ -202,9 +215,12 @@ fn isolated_replica_serves_closed_timestamp() {
     (1..=HOSTS).for_each(|host| world.sim.isolate(host));
     for host in map.placement(map.group_of(&key(0)).unwrap()).unwrap().hosts() {
         let view = world.on(host.0, move |app| async move { app.table.read_at(moment, [key(0)]).await });
-        assert_eq!(lists(&view.unwrap(), [0]), all(&[0], &[1]));
+        assert_eq!(lists(&view.unwrap(), [0]), same_lists(&[0], &[1]));
     }
-    assert!(matches!(world.read(1, [0]), Err(Error::Unavailable { .. })), "the present needs a majority");
+    assert!(
+        matches!(world.read(1, [0]), Err(Error::Unavailable { .. })),
+        "a read of the current state needs a majority"
+    );
 
     world.sim.heal();
     world.sim.run_for(8 * SECOND);
@@ -215,11 +231,11 @@ fn isolated_replica_serves_closed_timestamp() {
 #[test]
 pub(super) fn outcome_is_available_on_any_host_until_name_expires() {
     let mut world = world(Backend::Model);
-    once(&world, CommandFault::LoseResponse, is_commit);
+    inject_once(&world, CommandFault::LoseResponse, is_commit);
     assert_eq!(
         append(&mut world, 1, 1, &[0, 4]),
-        Ok(all(&[0, 4], &[])),
-        "the table asks for a lost answer by itself"
+        Ok(same_lists(&[0, 4], &[])),
+        "the table looks up the outcome after a lost response"
     );
     world.sim.run_for(SECOND / 10);
 
@@ -231,7 +247,7 @@ pub(super) fn outcome_is_available_on_any_host_until_name_expires() {
     world.command_faults().script = None;
     let outcome =
         |world: &mut World, name| world.on(2, |app| async move { app.table.outcome::<Lists>(&name).await });
-    assert_eq!(outcome(&mut world, name.clone()), Ok(Some(all(&[0, 4], &[1]))));
+    assert_eq!(outcome(&mut world, name.clone()), Ok(Some(same_lists(&[0, 4], &[1]))));
 
     let unused = world.sim.app(3).unwrap().table.name(key(0));
     assert_eq!(outcome(&mut world, unused.clone()), Ok(None));
@@ -242,7 +258,7 @@ pub(super) fn outcome_is_available_on_any_host_until_name_expires() {
     assert_eq!(outcome(&mut world, name.clone()), Err(Error::Forgotten { name: name.clone() }));
     let forgotten = Err(Failure::Table(Error::Forgotten { name: name.clone() }));
     assert_eq!(world.on(3, |app| Plan::appending(2, &[0, 4]).run(app.table, Some(name))), forgotten);
-    assert_eq!(world.read(4, [0, 4]), Ok(all(&[0, 4], &[1, 2])));
+    assert_eq!(world.read(4, [0, 4]), Ok(same_lists(&[0, 4], &[1, 2])));
 }
 
 #[test]
@@ -251,11 +267,11 @@ fn clock_bound_wait_tolerates_skew_and_fails_without_bound() {
     let (bound, skew) = (Some(BOUND * 10), BOUND.as_millis() as i64 * 10);
     world.sim.set_wall(1, skew, bound);
     world.sim.set_wall(2, -skew, bound);
-    append(&mut world, 1, 1, &SPREAD).unwrap();
-    assert_eq!(world.read(2, SPREAD), Ok(all(&SPREAD, &[1])));
+    append(&mut world, 1, 1, &PARTITION_KEYS).unwrap();
+    assert_eq!(world.read(2, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &[1])));
     world.sim.set_wall(2, 0, None);
-    assert_eq!(append(&mut world, 2, 2, &SPREAD), Err(Error::NoClockBound.into()));
-    assert_eq!(world.read(2, SPREAD), Err(Error::NoClockBound));
+    assert_eq!(append(&mut world, 2, 2, &PARTITION_KEYS), Err(Error::NoClockBound.into()));
+    assert_eq!(world.read(2, PARTITION_KEYS), Err(Error::NoClockBound));
 }
 
 #[test]
@@ -356,8 +372,8 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
     let mut world = world(Backend::Model);
     for (flaw, arrives_during) in flaws.into_iter().flat_map(|flaw| [(flaw, false), (flaw, true)]) {
         let name = world.sim.app(1).unwrap().table.name("a");
-        let (sent, kept) = (name.clone(), Arc::new(Mutex::new(None)));
-        let captured = kept.clone();
+        let (sent, delayed_commit) = (name.clone(), Arc::new(Mutex::new(None)));
+        let captured = delayed_commit.clone();
         world.command_faults().script = Some(Box::new(move |command| {
             is_commit(command)
                 .then(|| *captured.lock().unwrap() = Some(command.clone()))
@@ -369,7 +385,7 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
         assert!(world.sim.run_until(SECOND, |sim| sim.process(1).is_none()));
         world.sim.start(1);
         world.command_faults().script = None;
-        let late = kept.lock().unwrap().take().unwrap();
+        let late = delayed_commit.lock().unwrap().take().unwrap();
         let (ended, reply) = world.on(2, async move |app| {
             let (route, early) = (app.route.clone(), late.clone());
             let work = async move |t: &mut Transaction| {

@@ -42,8 +42,8 @@ fn find_rotation() -> Option<(usize, u64)> {
     (0..30_000).find_map(|steps| {
         let (before, began) = (oldest(), disk.counts().operations);
         world.sim.run_for(STEP);
-        let is_it = reads.try_iter().count() > 0 && oldest() != before;
-        is_it.then(|| (steps, disk.counts().operations - began))
+        let has_rotated = reads.try_iter().count() > 0 && oldest() != before;
+        has_rotated.then(|| (steps, disk.counts().operations - began))
     })
 }
 

@@ -18,7 +18,7 @@ fn abandon(world: &mut World, primary: u8, count: usize) -> Attempt {
         let prepare = |attempt: &Attempt| {
             let key = Bytes::from([&key(0)[..], &attempt.name.nonce.to_le_bytes()].concat());
             let accesses = vec![Access { key, read: None, write: None }];
-            let step = Step::Prepare { attempt: attempt.clone(), after: attempt.name.born, accesses };
+            let step = Step::Prepare { attempt: attempt.clone(), after: attempt.name.created_at, accesses };
             let limits = Scenario::new(Backend::Model, 0).config().limits();
             app.route.propose(Command { limits, resolutions: Vec::new(), step })
         };

@@ -232,8 +232,8 @@ impl World {
     }
 
     /// Returns the unfinished work in the partition of a key, or `None` if the partition does not respond.
-    pub(super) fn leftovers(&mut self, host: u64, of: Key) -> Option<Leftovers> {
-        let query = Query::Leftovers(key(of).to_vec().into());
+    pub(super) fn leftovers(&mut self, host: u64, list_key: Key) -> Option<Leftovers> {
+        let query = Query::Leftovers(key(list_key).to_vec().into());
         match self.on(host, |app| async move { app.route.query(query, Freshness::Linearizable).await }) {
             Ok(Answer::Leftovers(leftovers)) => Some(leftovers),
             _ => None,

@@ -11,6 +11,7 @@ use testkit::Random;
 
 use super::{BoundedClock, ClockAhead, HybridClock, HybridTime, IntervalClock};
 
+/// An arbitrary start time, in milliseconds since the Unix epoch.
 const NOON: u64 = 1_800_000_000_000;
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 const AHEAD_MAX: Duration = Duration::from_secs(10);
@@ -117,13 +118,14 @@ fn bounded_clock_under_drift_contains_true_time() {
     for _ in 0..2000 {
         let (manual, error_us) = (ManualClock::new(), random.below(5_000));
         let clock = BoundedClock::new(manual.clone(), 100_000, YEAR);
-        let (true_us, pace) = (NOON * 1000 + random.below(1000), [900, 1000, 1100][random.below(3) as usize]);
+        let (true_us, rate_permille) =
+            (NOON * 1000 + random.below(1000), [900, 1000, 1100][random.below(3) as usize]);
         let wall_us = [true_us - error_us, true_us + error_us][random.below(2) as usize];
         manual.set(Duration::ZERO, wall_us / 1000);
         clock.report(Duration::from_micros(error_us));
 
         let passed_us = random.below(3_000_000);
-        manual.set(Duration::from_nanos(passed_us * pace), (wall_us + passed_us) / 1000);
+        manual.set(Duration::from_nanos(passed_us * rate_permille), (wall_us + passed_us) / 1000);
         let WallInterval { earliest, latest } = clock.wall_bound().unwrap();
         assert!((earliest..=latest).contains(&LogTime((true_us + passed_us) / 1000)));
         assert!(latest.millis_since(earliest) <= 2 * (error_us + passed_us / 8) / 1000 + 4);

@@ -56,7 +56,7 @@ fn lease_without_leader_does_not_expire() {
     let lease = grant(&mut log, 10);
     log.wait(5_000);
     log.time.0 += 3_600_000;
-    assert_eq!(renew(&mut log, lease), 10, "nobody could renew it meanwhile");
+    assert_eq!(renew(&mut log, lease), 10, "no client could renew the lease without a leader");
 }
 
 #[test]

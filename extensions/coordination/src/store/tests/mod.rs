@@ -37,7 +37,7 @@ impl Log {
 
     fn transact(&mut self, transaction: Transaction) -> TransactionAnswer {
         match self.apply(Command::Transaction(transaction)) {
-            Ok(Done::Transaction(answer)) => answer,
+            Ok(Done::Transaction(response)) => response,
             other => panic!("{other:?}"),
         }
     }
@@ -60,7 +60,7 @@ fn revision_increments_only_on_change() {
     let mut log = Log::default();
     assert_eq!(log.transact(Transaction::new().then(Delete::new("a"))).revision, Revision(1));
     assert_eq!(log.put("a", "1"), Revision(2));
-    assert_eq!(log.put("a", "1"), Revision(3), "also if the value is the same");
+    assert_eq!(log.put("a", "1"), Revision(3), "a put of an equal value also creates a revision");
     let both = Transaction::new().then(Put::new("a", "2")).then(Put::new("b", "2"));
     assert_eq!(log.transact(both).revision, Revision(4));
     let b = log.store.contents().get(b"b").unwrap();
@@ -71,11 +71,11 @@ fn revision_increments_only_on_change() {
 fn earlier_writes_visible_to_operations_but_not_nested_conditions() {
     let mut log = Log::default();
     let inner = Transaction::new().when(Condition::missing("a")).then(RangeQuery::new("a"));
-    let answer = log.transact(Transaction::new().then(Put::new("a", "1")).then_transaction(inner));
+    let response = log.transact(Transaction::new().then(Put::new("a", "1")).then_transaction(inner));
     let [OperationAnswer::Put(None), OperationAnswer::Transaction { succeeded: true, answers: 1 }, read] =
-        &answer.answers[..]
+        &response.answers[..]
     else {
-        panic!("{answer:?}")
+        panic!("{response:?}")
     };
     let OperationAnswer::Range(read) = read else { panic!("{read:?}") };
     assert_eq!((read.count, read.revision, &read.pairs[0].value[..]), (1, Revision(2), &b"1"[..]));
@@ -156,11 +156,11 @@ fn select_does_not_count_compacted_unreclaimed_keys() {
     let many = (0..128).fold(Transaction::new(), |all, key| all.then(Put::new(format!("{key}"), "1")));
     log.transact(many);
     log.transact(Transaction::new().then(Delete::new(KeyRange::all())));
-    let kept = log.transact(Transaction::new().then(Put::new("a", "1"))).revision;
+    let kept_revision = log.transact(Transaction::new().then(Put::new("a", "1"))).revision;
     log.transact(Transaction::new().then(Put::new("a", "2")));
-    log.apply(Command::Compact(kept)).unwrap();
+    log.apply(Command::Compact(kept_revision)).unwrap();
     assert!(log.store.contents().replaced_count() > 1);
-    let found = log.store.contents().select(&RangeQuery::new(KeyRange::all()).at(kept), 1);
+    let found = log.store.contents().select(&RangeQuery::new(KeyRange::all()).at(kept_revision), 1);
     assert_eq!(found.unwrap().unwrap().count, 1);
 }
 
@@ -184,7 +184,11 @@ fn pages_concatenated_equal_full_range() {
                 break;
             }
         }
-        assert_eq!((pages[0].len(), pages[13].len()), (7, 5), "by the limit, and by the bytes");
+        assert_eq!(
+            (pages[0].len(), pages[13].len()),
+            (7, 5),
+            "page 0 ends at the key limit, page 13 at the byte limit"
+        );
         assert_eq!(pages.concat(), whole);
     }
 }
@@ -221,7 +225,7 @@ fn history_bytes_drop_after_compaction() {
     assert_eq!((bytes(&log.store), bytes(&restored(&log.store))), ((0, 200), (0, 200)));
     log.apply(Command::Compact(Revision(102))).unwrap();
     (0..4).for_each(|_| drop(log.apply(Command::Tick)));
-    assert_eq!(bytes(&log.store), (0, 2), "what the last change deleted");
+    assert_eq!(bytes(&log.store), (0, 2), "only the pair that the last change deleted remains");
 }
 
 #[test]
@@ -235,8 +239,8 @@ fn transaction_over_read_limit_is_rejected() {
     };
     assert_eq!(log.transact(read(7)).answers.len(), 7);
     let long = Transaction::new().then(Put::new("e", vec![0; 8 << 20]));
-    let own = (0..5).fold(long, |all, _| all.then(RangeQuery::new("e")));
-    for too_much in [read(8), own] {
+    let reads_own_write = (0..5).fold(long, |all, _| all.then(RangeQuery::new("e")));
+    for too_much in [read(8), reads_own_write] {
         let refused = log.apply(Command::Transaction(too_much));
         assert!(matches!(refused, Err(Refusal::ReadsTooMuch { .. })), "{refused:?}");
     }

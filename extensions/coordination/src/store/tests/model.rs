@@ -54,7 +54,7 @@ fn transaction() -> impl Strategy<Value = Transaction> {
         (0..3_u8).prop_map(|value| Property::Value(vec![value].into())),
     ];
     let condition = (range(), relation, property)
-        .prop_map(|(range, relation, what)| Condition::new(range, relation, what));
+        .prop_map(|(range, relation, property)| Condition::new(range, relation, property));
     let put = (key(), 0..3_u8, any::<(bool, bool)>()).prop_map(|(key, value, (keeps, returns))| {
         let mut put = Put::new(key, vec![value]);
         put.returns_previous = returns;
@@ -86,10 +86,13 @@ enum Action {
 fn check_history(store: &Store, model: &Model, queries: &[RangeQuery]) {
     let contents = store.contents();
     for query in queries {
-        let wanted = model.read(query, model.compacted..=model.revision());
-        assert_eq!(contents.range(query), wanted, "{query:?}");
-        let without = query.clone().detail(Detail::Count);
-        assert_eq!(contents.range(&without).map(|answer| answer.count), wanted.map(|answer| answer.count));
+        let expected = model.read(query, model.compacted..=model.revision());
+        assert_eq!(contents.range(query), expected, "{query:?}");
+        let count_only = query.clone().detail(Detail::Count);
+        assert_eq!(
+            contents.range(&count_only).map(|response| response.count),
+            expected.map(|response| response.count)
+        );
     }
     let events = contents.changes_from(Revision::ZERO).flat_map(|(_, events)| events.iter().cloned());
     assert_eq!(
@@ -113,13 +116,13 @@ proptest! {
         for action in actions {
             match action {
                 Action::Transact(transaction) => {
-                    let answer = log.apply(Command::Transaction(transaction.clone()));
-                    let wanted = model.transact(&transaction).map(Done::Transaction);
-                    prop_assert_eq!(answer, wanted, "{:?}", transaction);
+                    let response = log.apply(Command::Transaction(transaction.clone()));
+                    let expected = model.transact(&transaction).map(Done::Transaction);
+                    prop_assert_eq!(response, expected, "{:?}", transaction);
                 }
                 Action::Compact(revision) => {
-                    let wanted = model.compact(Revision(revision), model.revision()).map(Done::Revision);
-                    prop_assert_eq!(log.apply(Command::Compact(Revision(revision))), wanted);
+                    let expected = model.compact(Revision(revision), model.revision()).map(Done::Revision);
+                    prop_assert_eq!(log.apply(Command::Compact(Revision(revision))), expected);
                 }
                 Action::Restore => {
                     let restored = restored(&log.store);
